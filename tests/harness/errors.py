@@ -16,17 +16,20 @@ _CODE = re.compile(r'(?<![\w.-])code(?:: |=|": ?")([a-z][a-z0-9_]*)')
 
 @contextmanager
 def raises(
-    code: str, *facts: object, kind: type[Exception] = OperatorError
+    code: str | type[Exception], *facts: object, kind: type[Exception] = OperatorError
 ) -> Iterator[pytest.ExceptionInfo[Any]]:
     """Like `pytest.raises`, for an error of this `kind` and `code` whose text has all `facts`.
 
-    A fact is a path, key, number, command or name, which no rewording would change.
+    A fact is a path, key, number, command or name, which no rewording would change. For an
+    exception that has no code, such as a parser's ValueError, `code` is its class.
     """
-    with pytest.raises(kind) as raised:
+    with pytest.raises(kind if isinstance(code, str) else code) as raised:
         yield raised
-    found = getattr(raised.value, "code", "")
-    assert found == code, f"the code is {found!r} instead of {code!r}: {raised.value}"
-    assert_facts(str(raised.value), *facts)
+    found, text = getattr(raised.value, "code", ""), str(raised.value)
+    del raised  # its traceback has this frame, and the cycle would keep files open
+    if isinstance(code, str):
+        assert found == code, f"the code is {found!r} instead of {code!r}: {text}"
+    assert_facts(text, *facts)
 
 
 def assert_facts(text: str, *facts: object) -> None:
@@ -35,8 +38,16 @@ def assert_facts(text: str, *facts: object) -> None:
     assert not missing, f"{missing} missing from: {text}"
 
 
+def matches(finding: Any, code: str, *facts: object) -> bool:
+    """Return whether a finding or an error has this code, and all `facts` in its three texts."""
+    text = "\n".join((finding.where, finding.what, finding.mend))
+    return finding.code == code and all(_has(text, fact) for fact in facts)
+
+
 def _has(text: str, fact: object) -> bool:
-    if isinstance(fact, int):
+    if re.fullmatch(r"0x[0-9a-f]+", str(fact)):
+        return re.search(rf"{fact}(?![0-9a-f])", text) is not None
+    if re.fullmatch(r"-?[0-9]+", str(fact)):
         return re.search(rf"(?<!\d){fact}(?!\d)", text) is not None
     return str(fact) in text
 

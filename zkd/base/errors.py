@@ -7,8 +7,10 @@ next to the code that handles them.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 NO_SPACE_MEND = "delete znodes with `zkd shell deleteall PATH`, or add disk space"
 """The remedy for a tree that has filled its volume."""
@@ -17,6 +19,13 @@ INTERRUPTED = 130
 BAD_JSON = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 """What is raised when damaged JSON is parsed and its values are converted. `int` overflows at
 1e999, and `float` at a long number; the parser calls itself for each bracket."""
+_SYSTEM_CODES = {
+    errno.EACCES: "permission_denied",
+    errno.ENOENT: "not_found",
+    errno.ENOSPC: "disk_full",
+    errno.EDQUOT: "disk_full",
+    errno.EADDRINUSE: "port_in_use",
+}
 
 
 class OperatorError(Exception):
@@ -45,6 +54,10 @@ class OperatorError(Exception):
         fields = {"what": self.what, "where": self.where, "mend": self.mend}
         return {**fields, "code": self.code} if self.code else fields
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the error by its attributes, because subclasses have other constructors."""
+        return Exception.__new__, (type(self), *self.args), vars(self)
+
     def lines(self) -> list[str]:
         """The lines of `what`. A line break within one of them comes from a name, not from zkd."""
         return [self.what]
@@ -54,10 +67,16 @@ class OperatorError(Exception):
         return f"{text}\n  to fix it: {self.mend}" if self.mend else text
 
 
+def system_code(error: OSError) -> str:
+    """Return the code of an OperatorError that reports this error of the operating system."""
+    return _SYSTEM_CODES.get(error.errno or 0, "system_error")
+
+
 @contextmanager
 def os_errors_as(what: str, where: object, mend: str = "") -> Iterator[None]:
     """Turn an OSError into an OperatorError that says `what`, followed by the system's reason."""
     try:
         yield
     except OSError as error:
-        raise OperatorError(f"{what}: {error.strerror}", str(where), mend) from None
+        code = system_code(error)
+        raise OperatorError(f"{what}: {error.strerror}", str(where), mend, code=code) from None

@@ -72,7 +72,7 @@ def advise(config: Config, measured: Measured) -> Iterator[Finding]:
         if ms is None:
             what = f"server.{sid} cannot be reached on its election port"
             mend = "check that it is running and that no firewall blocks its ports"
-            yield Finding(Level.WARNING, f"server.{sid}", what, "", mend)
+            yield Finding(Level.WARNING, f"server.{sid}", what, "", mend, code="unreachable")
     for key, value, wanted, why in (
         ("tickTime", config.tick_time, least.tick_time, far),
         ("syncLimit", config.sync_limit, least.sync_limit, far),
@@ -80,4 +80,4 @@ def advise(config: Config, measured: Measured) -> Iterator[Finding]:
     ):
         if value < wanted:
             what = f"{key}={value} is too short for {why}"
-            yield Finding(Level.WARNING, key, what, "", f"{key}={wanted}")
+            yield Finding(Level.WARNING, key, what, "", f"{key}={wanted}", code="doubtful_value")

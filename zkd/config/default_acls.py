@@ -29,7 +29,8 @@ def read(texts: Mapping[str, str]) -> tuple[tuple[DefaultAcl, ...], list[Finding
     findings: list[Finding] = []
 
     def report(rest: str, what: str, mend: str, level: Level = Level.ERROR) -> None:
-        findings.append(Finding(level, PREFIX + rest, f"{PREFIX}{rest}: {what}", mend=mend))
+        code = "invalid_value" if level is Level.ERROR else "doubtful_value"
+        findings.append(Finding(level, PREFIX + rest, f"{PREFIX}{rest}: {what}", "", mend, code))
 
     names = set()
     for rest in texts:

@@ -116,4 +116,4 @@ def refuse_open_files(config: Config) -> None:
     """Raises OperatorError for a key or state that everybody on this machine may read."""
     for found in readable(config):
         mend = "; ".join(filter(None, (found.command, found.advice)))
-        raise OperatorError(found.what, str(found.path), mend)
+        raise OperatorError(found.what, str(found.path), mend, code="files_exposed")

@@ -20,33 +20,37 @@ class Level(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One finding; `key` is the key's name as the table has it, or as written if unknown."""
+    """One finding; `key` is the key's name as the table has it, or as written if unknown.
+    `code` names the kind of problem, as in an OperatorError."""
 
     level: Level
     key: str
     what: str
     where: str = ""
     mend: str = ""
+    code: str = ""
+
+    def fields(self) -> dict[str, str]:
+        """Return the finding as the fields of the log event `config.finding`."""
+        fields = {"key": self.key, "what": self.what, "mend": self.mend}
+        return {**fields, "code": self.code} if self.code else fields
 
     def __str__(self) -> str:
         return f"{self.level}: {_line(self)}"
 
 
-class UnknownKey(Finding):
-    """The finding that `key` is not a key of zkd."""
-
-    __slots__ = ()
-
-
 class ConfigError(OperatorError):
-    """All errors of a configuration at once; `findings` holds them."""
+    """All errors of a configuration at once; `findings` holds them. A single error gives its code
+    to the exception."""
+
+    code = "invalid_config"
 
     def __init__(self, findings: Sequence[Finding], source: str) -> None:
         self.findings = tuple(findings)
         if len(findings) == 1:
             only = findings[0]
             self._lines = [only.what]
-            super().__init__(only.what, only.where or source, only.mend)
+            super().__init__(only.what, only.where or source, only.mend, code=only.code)
         else:
             listed = (f"  {_line(finding)}" for finding in findings)
             self._lines = [f"{len(findings)} problems in the configuration:", *listed]

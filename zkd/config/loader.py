@@ -17,10 +17,10 @@ from types import MappingProxyType
 from typing import Any
 
 from zkd.base.addresses import WILDCARDS
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
 from zkd.config import jaas_lines, needs, reader, remembered, resolve
-from zkd.config.findings import ConfigError, Finding, Level, UnknownKey
+from zkd.config.findings import ConfigError, Finding, Level
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
 from zkd.config.redaction import HIDDEN, Redactor, is_stray
@@ -124,14 +124,14 @@ def _without_secrets(found: tuple[Finding, ...], lines: list[GivenKey]) -> tuple
     strays = {line.name for line in lines if is_stray(line.name, line.text)}
     return tuple(
         dataclasses.replace(one, key=HIDDEN, what=f"unknown key {HIDDEN}")
-        if one.key in strays and isinstance(one, UnknownKey)
+        if one.key in strays and one.code == "unknown_key"
         else dataclasses.replace(one, what=redactor.text(one.what))
         for one in found
     )
 
 
 def _refused(finding: Finding) -> Finding:
-    if isinstance(finding, UnknownKey):
+    if finding.code == "unknown_key":
         return dataclasses.replace(finding, level=Level.ERROR)
     return finding
 
@@ -141,7 +141,9 @@ def _bytes(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         mend = rights.how_to_read(path, error, "specify an existing file")
-        raise OperatorError(f"cannot be read: {error.strerror}", str(path), mend) from error
+        raise OperatorError(
+            f"cannot be read: {error.strerror}", str(path), mend, code=system_code(error)
+        ) from error
 
 
 def _build(settings: Settings, source: Path | None) -> Config | None:
@@ -159,7 +161,9 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
             f"the ensemble has committed a different membership (version {membership.version:x}), "
             "which overrides the server lines in the files"
         )
-        settings.add(Level.NOTE, "server", what, "use zkd ensemble to change the members")
+        settings.add(
+            Level.NOTE, "server", what, "use zkd ensemble to change the members", code="ignored_key"
+        )
     # What a member lacks is nothing to tell where its lines could not be read.
     whole = all(finding.level is not Level.ERROR for finding in settings.findings[before:])
     my_id = _my_id(settings) if membership.servers else None
@@ -225,21 +229,43 @@ def _membership(settings: Settings) -> Membership:
         return reader.membership(settings, settings.dynamic)
     for line in settings.dynamic:
         what = f"{line.name} must be in the file specified by dynamicConfigFile"
-        settings.add(Level.ERROR, line.name, what, f"move the line to {dynamic}", line.where)
+        settings.add(
+            Level.ERROR,
+            line.name,
+            what,
+            f"move the line to {dynamic}",
+            line.where,
+            code="misplaced_key",
+        )
     try:
         data = _bytes(dynamic)
     except OperatorError as error:
-        settings.add(Level.ERROR, "dynamicConfigFile", f"{error.where} {error.what}", error.mend)
+        settings.add(
+            Level.ERROR,
+            "dynamicConfigFile",
+            f"{error.where} {error.what}",
+            error.mend,
+            code=error.code,
+        )
         return Membership()
     lines, findings = reader.given(data, dynamic)
     settings.findings.extend(findings)
     for line in lines:
         if not reader.is_dynamic(line.name):
             what = f"{line.name} is not allowed in a dynamic configuration file"
-            settings.add(Level.ERROR, line.name, what, "move the line to the main file", line.where)
+            settings.add(
+                Level.ERROR,
+                line.name,
+                what,
+                "move the line to the main file",
+                line.where,
+                code="misplaced_key",
+            )
         elif line.name == "version":
             what = "the version of a dynamic configuration file belongs in its name, not in a line"
-            settings.add(Level.WARNING, "version", what, "remove the line", line.where)
+            settings.add(
+                Level.WARNING, "version", what, "remove the line", line.where, code="misplaced_key"
+            )
     wanted = [line for line in lines if reader.is_dynamic(line.name)]
     if not wanted:
         level = Level.WARNING if settings.has_port_key else Level.ERROR
@@ -248,7 +274,7 @@ def _membership(settings: Settings) -> Membership:
             "restore the server lines from another member; only for a standalone server, remove "
             "dynamicConfigFile and set clientPort"
         )
-        settings.add(level, "dynamicConfigFile", what, mend)
+        settings.add(level, "dynamicConfigFile", what, mend, code="invalid_membership")
     return reader.membership(settings, wanted, version=version_of(dynamic))
 
 
@@ -258,7 +284,9 @@ def _remembered(settings: Settings) -> remembered.Remembered | None:
     try:
         return None if folder is None else remembered.read(folder)
     except OperatorError as error:
-        settings.add(Level.ERROR, "dataDir", f"{error.where} {error.what}", error.mend)
+        settings.add(
+            Level.ERROR, "dataDir", f"{error.where} {error.what}", error.mend, code=error.code
+        )
         return None
 
 
@@ -286,7 +314,13 @@ def _earlier_line(settings: Settings, my_id: int, version: int) -> ServerLine | 
             line = parse_membership(textfiles.decode(path.read_bytes())).servers.get(my_id)
             if version_of(path) < version and line is not None and line.serves_clients:
                 what = f"no client port is set; using the last known port, from {path}"
-                settings.add(Level.WARNING, "clientPort", what, "add the line clientPort=PORT")
+                settings.add(
+                    Level.WARNING,
+                    "clientPort",
+                    what,
+                    "add the line clientPort=PORT",
+                    code="missing_key",
+                )
                 return line
     return None
 
@@ -310,13 +344,20 @@ def _my_id(settings: Settings) -> int | None:
         return None
     except OSError as error:
         mend = rights.how_to_open(path, folder) if isinstance(error, PermissionError) else ""
-        settings.add(Level.ERROR, "myid", f"cannot be read: {error.strerror}", mend, str(path))
+        settings.add(
+            Level.ERROR,
+            "myid",
+            f"cannot be read: {error.strerror}",
+            mend,
+            str(path),
+            code=system_code(error),
+        )
         return None
     first = text.splitlines()[0].strip() if text.strip() else ""
     if not (first.isascii() and first.isdigit()):
         what = f"'{first}' is not a server ID"
         mend = "the file must contain the N of this server's server.N line"
-        settings.add(Level.ERROR, "myid", what, mend, str(path))
+        settings.add(Level.ERROR, "myid", what, mend, str(path), code="invalid_myid")
         return None
     return int(first)
 
@@ -345,7 +386,13 @@ def _listening(
                 what = (
                     f"{key} is {address or '*'}:{port}, but server.{mine.id} specifies {endpoint}"
                 )
-                settings.add(Level.ERROR, key, what, f"remove {key} and {key}Address")
+                settings.add(
+                    Level.ERROR,
+                    key,
+                    what,
+                    f"remove {key} and {key}Address",
+                    code="conflicting_keys",
+                )
             address, port = endpoint.host, endpoint.port
         out[f"{prefix}_address"], out[f"{prefix}_port"] = address, port
     return out

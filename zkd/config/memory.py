@@ -61,4 +61,4 @@ def findings(config: Config) -> list[Finding]:
     mend = f"raise the limit to {math.ceil(needed / MIB)}MB"
     if advised >= min(caches, CACHE_MIN):
         mend = f"set {' and '.join(changes)}, or {mend}"
-    return [Finding(Level.WARNING, key, what, "", mend)]
+    return [Finding(Level.WARNING, key, what, "", mend, code="doubtful_value")]

@@ -62,5 +62,5 @@ def judge(settings: Settings, membership: Membership, *, distributed: bool) -> N
             read = met(needed, settings.values) or (needed == "secureClientPort" and secure)
         if not read:
             what = f"{fault.what}; {NO_EFFECT} {needed}"
-            fault = replace(fault, level=Level.WARNING, what=what)
+            fault = replace(fault, level=Level.WARNING, what=what, code="ignored_key")
         settings.findings.append(fault)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from zkd.config import keys, properties
-from zkd.config.findings import Finding, Level, UnknownKey
+from zkd.config.findings import Finding, Level
 from zkd.config.key import Java, Key, KeyAction
 from zkd.config.kinds import java_number
 from zkd.config.servers import (
@@ -69,13 +69,16 @@ class Settings:
         texts = {name: self.taken.get(name, text) for name, text in self.raw.items()}
         return {name: text for name, text in texts.items() if text is not None}
 
-    def add(self, level: Level, key: str, what: str, mend: str = "", where: str = "") -> None:
+    def add(
+        self, level: Level, key: str, what: str, mend: str = "", where: str = "", *, code: str = ""
+    ) -> None:
         place = where or self.where.get(key, "")
-        self.findings.append(Finding(level, key, what, place, mend))
+        self.findings.append(Finding(level, key, what, place, mend, code))
 
     def doubt(self, needed: str, key: str, what: str, mend: str) -> None:
-        """Add a finding that is an error only if the setting `needed` is present."""
-        fault = Finding(Level.ERROR, key, what, self.where.get(key, ""), mend)
+        """Add the finding that a value is unsupported. It is an error only if the setting `needed`
+        is present."""
+        fault = Finding(Level.ERROR, key, what, self.where.get(key, ""), mend, "unsupported")
         self.doubtful.append((needed, fault))
 
 
@@ -84,7 +87,14 @@ def given(data: bytes, source: Path) -> tuple[list[GivenKey], list[Finding]]:
     text = properties.decode(data)
     entries, bad = properties.parse(text)
     findings = [
-        Finding(Level.ERROR, "", fault.what, f"{source}:{fault.line}", "write \\\\ for a backslash")
+        Finding(
+            Level.ERROR,
+            "",
+            fault.what,
+            f"{source}:{fault.line}",
+            "write \\\\ for a backslash",
+            code="invalid_value",
+        )
         for fault in bad
     ]
     if not text.isascii():
@@ -130,29 +140,43 @@ def _take(settings: Settings, line: GivenKey, *, overriding: bool) -> None:
         near = keys.nearest(line.name)
         mend = keys.REPLACED.get(line.name) or (f"did you mean {near}?" if near else "remove it")
         what = f"unknown key {line.name}"
-        settings.findings.append(UnknownKey(Level.WARNING, line.name, what, line.where, mend))
+        settings.findings.append(
+            Finding(Level.WARNING, line.name, what, line.where, mend, "unknown_key")
+        )
         return
     is_prefixed_in_file = line.name.startswith(keys.PREFIX) and line.where != COMMAND_LINE
     if is_prefixed_in_file and keys.takes_protection_away(key, line.text):
         what = f"{line.name} has no effect in a file, as in Apache ZooKeeper"
         mend = f"to make it take effect, write {line.name.removeprefix(keys.PREFIX)}"
-        settings.add(Level.WARNING, key.name, what, mend, line.where)
+        settings.add(Level.WARNING, key.name, what, mend, line.where, code="ignored_key")
         return
     if key.action is KeyAction.IGNORE:
         what = f"{line.name} has no effect: {key.note}"
         lacks = key.protects and line.text.lower() == "true"
-        settings.add(Level.WARNING if lacks else Level.NOTE, key.name, what, where=line.where)
+        settings.add(
+            Level.WARNING if lacks else Level.NOTE,
+            key.name,
+            what,
+            where=line.where,
+            code="ignored_key",
+        )
         settings.raw[line.name] = line.text
         settings.where[line.name] = line.where
         return
     if key.action is KeyAction.REFUSE:
         what = f"{line.name} cannot be used: {key.help} {key.note}"
-        _refuse(settings, key, Finding(Level.ERROR, key.name, what, line.where, "remove the key"))
+        _refuse(
+            settings,
+            key,
+            Finding(Level.ERROR, key.name, what, line.where, "remove the key", code="unsupported"),
+        )
         return
     name = line.name.removeprefix(keys.PREFIX) if key.is_pattern else key.name
     if name in settings.raw and not overriding:
         what = f"{name} is set twice; this line overrides {settings.where[name]}"
-        settings.add(Level.WARNING, name, what, "remove one of them", line.where)
+        settings.add(
+            Level.WARNING, name, what, "remove one of them", line.where, code="duplicate_key"
+        )
     settings.raw[name] = line.text
     settings.where[name] = line.where
     _assign(settings, key, name, line)
@@ -167,7 +191,7 @@ def _assign(settings: Settings, key: Key, name: str, line: GivenKey) -> None:
         return
     if not key.secret and _comment(line):
         what = f"{name}: the text after # is part of the value"
-        settings.add(Level.WARNING, name, what, _NO_COMMENT, line.where)
+        settings.add(Level.WARNING, name, what, _NO_COMMENT, line.where, code="comment_in_value")
     if key.is_pattern:
         settings.values.setdefault(key.attribute, {})[name[len(key.name) - 1 :]] = value
     else:
@@ -184,9 +208,10 @@ def _take_default(
     mend = _comment(line) or f"expected: {key.kind.name}. {key.help}"
     if key.java in _WITH_DEFAULT and not isinstance(error, OutOfRange):
         what += "; the default is used, as in Apache ZooKeeper"
-        settings.add(Level.WARNING, name, what, mend, line.where)
+        settings.add(Level.WARNING, name, what, mend, line.where, code="value_replaced")
         return
-    fault = Finding(Level.ERROR, name, what, line.where, mend)
+    code = "comment_in_value" if _comment(line) else "invalid_value"
+    fault = Finding(Level.ERROR, name, what, line.where, mend, code)
     if key.java is Java.START and not isinstance(error, OutOfRange):
         settings.findings.append(fault)
     else:
@@ -211,11 +236,15 @@ def _value(settings: Settings, key: Key, name: str, line: GivenKey) -> Any:
     if number is not None and str(number) != text.lstrip("+"):
         if text.lstrip("+-").startswith("0") and text.isdecimal():
             what = f"{name}: '{text}' starts with 0, so it is read as an octal number: {number}"
-            settings.add(Level.WARNING, name, what, "remove the leading 0", line.where)
+            settings.add(
+                Level.WARNING, name, what, "remove the leading 0", line.where, code="value_replaced"
+            )
         text = settings.taken[name] = str(number)
     got = key.kind.read(text)
     if got.remark:
-        settings.add(Level.WARNING, name, f"{name}: {got.remark}", where=line.where)
+        settings.add(
+            Level.WARNING, name, f"{name}: {got.remark}", where=line.where, code="value_replaced"
+        )
     value = got.value
     if not isinstance(value, int | float) or isinstance(value, bool) or value == key.special:
         return value
@@ -226,7 +255,7 @@ def _value(settings: Settings, key: Key, name: str, line: GivenKey) -> Any:
         settings.taken[name] = key.kind.show(bounded)
         fault = "too large" if bounded == key.kind.most else f"not {_limits(key)}"
         what = f"{name}: '{line.text}' is {fault}, so {settings.taken[name]} is used"
-        settings.add(Level.WARNING, name, what, where=line.where)
+        settings.add(Level.WARNING, name, what, where=line.where, code="value_replaced")
     return bounded
 
 
@@ -275,7 +304,8 @@ def membership(settings: Settings, lines: Iterable[GivenKey], *, version: int = 
                 version = parse_version(line.text)
         except ValueError as error:
             what = f"{line.name}: {error}"
-            settings.add(Level.ERROR, line.name, what, _comment(line), line.where)
+            code = "comment_in_value" if _comment(line) else "invalid_value"
+            settings.add(Level.ERROR, line.name, what, _comment(line), line.where, code=code)
     return Membership(by_number(servers), by_number(groups), by_number(weights), version)
 
 
@@ -297,7 +327,7 @@ def _check_repetition(settings: Settings, earlier: GivenKey | None, line: GivenK
             "the earlier line has no effect"
         )
         mend = "use a different number on each line"
-    settings.add(level, line.name, what, mend, line.where)
+    settings.add(level, line.name, what, mend, line.where, code="duplicate_key")
 
 
 def _number(head: str, suffix: str) -> int:

@@ -74,7 +74,9 @@ def next_configuration(
         _join(servers, given)
         after = Membership(dict(sorted(servers.items())), version=version)
     _check_voters(after, standalone_enabled=standalone_enabled)
-    for fault in faults(after, standalone_enabled=standalone_enabled, multi_address=multi_address):
+    for _, fault in faults(
+        after, standalone_enabled=standalone_enabled, multi_address=multi_address
+    ):
         raise ValueError(fault)
     tls_is_read = any(line.secure_client for line in present.servers.values())
     for line in given:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from zkd.base.addresses import WILDCARDS
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system.files import replace_bytes
 from zkd.config.servers import Membership, parse_membership
 from zkd.config.wildcards import with_names
@@ -95,7 +95,7 @@ def read(data_dir: Path) -> Remembered | None:
     except OSError as error:
         what = f"cannot be read: {error.strerror or error}"
         mend = "make the file readable by the server's user"
-        raise OperatorError(what, str(path), mend) from error
+        raise OperatorError(what, str(path), mend, code=system_code(error)) from error
     try:
         kept = json.loads(text)
         seen, given = kept["seen"], kept.get("given")
@@ -112,6 +112,7 @@ def read(data_dir: Path) -> Remembered | None:
             str(path),
             "if a majority of the other members is serving, remove the file; the members are then "
             "read from zoo.cfg",
+            code="file_damaged",
         ) from error
 
 
@@ -138,4 +139,4 @@ def write(data_dir: Path, remembered: Remembered) -> None:
             "free up disk space and make the directory writable by the server's user; the server "
             "retries automatically"
         )
-        raise OperatorError(what, str(path), mend) from error
+        raise OperatorError(what, str(path), mend, code=system_code(error)) from error

@@ -11,7 +11,7 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import cgroup
 from zkd.config import default_acls, keys, memory, needs, tenants
 from zkd.config.findings import Level
@@ -117,7 +117,7 @@ def _folders(settings: Settings, environ: Mapping[str, str]) -> None:
             what = (
                 f"{key} is a relative path; it is resolved against the server's working directory"
             )
-            settings.add(Level.WARNING, key, what, "use an absolute path")
+            settings.add(Level.WARNING, key, what, "use an absolute path", code="relative_path")
         values[attribute] = _absolute(folder)
     if "data_dir" not in values:
         return
@@ -137,41 +137,51 @@ def _absolute(path: Path) -> Path:
         return path.absolute()
     except OSError as error:
         what = f"the path is relative, but the working directory does not exist: {error.strerror}"
-        raise OperatorError(what, str(path), "use an absolute path") from error
+        raise OperatorError(
+            what, str(path), "use an absolute path", code=system_code(error)
+        ) from error
 
 
 def check(settings: Settings, distributed: bool, has_client_address: bool) -> None:
     """Checks across keys; each error or danger is added to the findings."""
     values = settings.values
     if "data_dir" not in values and "dataDir" not in settings.raw:
-        settings.add(Level.ERROR, "dataDir", "dataDir is not set", "set it to the data directory")
+        settings.add(
+            Level.ERROR,
+            "dataDir",
+            "dataDir is not set",
+            "set it to the data directory",
+            code="missing_key",
+        )
     _check_ports(settings, has_client_address)
     if values["min_session_timeout"] > values["max_session_timeout"]:
         what = "minSessionTimeout is larger than maxSessionTimeout"
         mend = "increase maxSessionTimeout, or decrease minSessionTimeout"
-        settings.add(Level.ERROR, "minSessionTimeout", what, mend)
+        settings.add(Level.ERROR, "minSessionTimeout", what, mend, code="conflicting_keys")
     elif values["max_session_timeout"] < 2 * values.get("tick_time", 3000):
         shown = show_ms(values["max_session_timeout"])
         what = f"maxSessionTimeout={shown} is less than two ticks: sessions will expire repeatedly"
         mend = "the value is in milliseconds, not in ticks"
-        settings.add(Level.WARNING, "maxSessionTimeout", what, mend)
+        settings.add(Level.WARNING, "maxSessionTimeout", what, mend, code="doubtful_value")
     _check_units(settings)
     _check_sasl(settings)
     _check_providers(settings)
     _check_dangers(settings)
     known_tenants, tenant_faults = tenants.read(values.get("tenant_settings", {}))
     for fault in tenant_faults:
-        settings.add(Level.ERROR, fault.key, fault.what, fault.mend)
+        settings.add(Level.ERROR, fault.key, fault.what, fault.mend, code="invalid_value")
     for fault in tenants.doubts(known_tenants):
-        settings.add(Level.WARNING, fault.key, fault.what, fault.mend)
+        settings.add(Level.WARNING, fault.key, fault.what, fault.mend, code="doubtful_value")
     for finding in default_acls.read(values.get("default_acl_settings", {}))[1]:
-        settings.add(finding.level, finding.key, finding.what, finding.mend)
+        settings.add(finding.level, finding.key, finding.what, finding.mend, code=finding.code)
     _check_regions(settings)
     if distributed:
         for key in ("initLimit", "syncLimit"):
             if key not in settings.raw:
                 what = f"{key} is not set, but there are several servers"
-                settings.add(Level.ERROR, key, what, f"add a line such as {key}=10")
+                settings.add(
+                    Level.ERROR, key, what, f"add a line such as {key}=10", code="missing_key"
+                )
     _check_pending(settings, distributed)
 
 
@@ -181,7 +191,13 @@ def _check_units(settings: Settings) -> None:
         text, value = settings.raw.get(name, "").strip(), settings.values.get(attribute)
         if text.isdecimal() and value and value not in plausible_ms:
             what = f"{name}={text} means {show_ms(value)}"
-            settings.add(Level.WARNING, name, what, f"add a unit, as in {name}={text}{meant}")
+            settings.add(
+                Level.WARNING,
+                name,
+                what,
+                f"add a unit, as in {name}={text}{meant}",
+                code="doubtful_value",
+            )
 
 
 def _check_pending(settings: Settings, distributed: bool) -> None:
@@ -196,7 +212,7 @@ def _check_pending(settings: Settings, distributed: bool) -> None:
             names.append(name)
     if names:
         what = f"these keys have no effect in zkd: {', '.join(names)}"
-        settings.add(Level.WARNING, names[0], what)
+        settings.add(Level.WARNING, names[0], what, code="ignored_key")
 
 
 def _check_ports(settings: Settings, has_client_address: bool) -> None:
@@ -208,13 +224,17 @@ def _check_ports(settings: Settings, has_client_address: bool) -> None:
     ):
         if values.get(address) and port == -1 and key not in settings.raw:
             what = f"{key}Address is set but {key} is not"
-            settings.add(Level.ERROR, f"{key}Address", what, f"set {key}")
+            settings.add(Level.ERROR, f"{key}Address", what, f"set {key}", code="missing_key")
     if plain == -1 and secure == -1 and not settings.has_port_key and not has_client_address:
         what = "no client port is set"
-        settings.add(Level.ERROR, "clientPort", what, "add the line clientPort=2181")
+        settings.add(
+            Level.ERROR, "clientPort", what, "add the line clientPort=2181", code="missing_key"
+        )
     if plain > 0 and plain == secure:
         what = f"clientPort and secureClientPort are both {plain}"
-        settings.add(Level.ERROR, "secureClientPort", what, "choose different ports")
+        settings.add(
+            Level.ERROR, "secureClientPort", what, "choose different ports", code="conflicting_keys"
+        )
 
 
 def _check_sasl(settings: Settings) -> None:
@@ -229,12 +249,12 @@ def _check_sasl(settings: Settings) -> None:
     ):
         if required and not other:
             what = f"{key}=true requires {missing}=true"
-            settings.add(Level.ERROR, key, what, f"set {missing}=true")
+            settings.add(Level.ERROR, key, what, f"set {missing}=true", code="missing_key")
     enforced = values.get("enforce_auth_enabled") and not values.get("enforce_auth_schemes")
     if enforced and not values.get("session_require_client_sasl_auth"):
         what = "enforce.auth.enabled=true requires enforce.auth.schemes"
         mend = "list the accepted authentication schemes, for example enforce.auth.schemes=sasl"
-        settings.add(Level.ERROR, "enforce.auth.enabled", what, mend)
+        settings.add(Level.ERROR, "enforce.auth.enabled", what, mend, code="missing_key")
 
 
 def _check_providers(settings: Settings) -> None:
@@ -244,11 +264,11 @@ def _check_providers(settings: Settings) -> None:
             what = f"{key}: the Java class {text} cannot be loaded"
             mend = "use plugin:NAME for a zkd plugin, or one of Apache ZooKeeper's classes"
             if text and not text.startswith(_APACHE):
-                settings.add(Level.ERROR, key, what, mend)
+                settings.add(Level.ERROR, key, what, mend, code="unsupported")
                 continue
             settings.taken[key] = None
             what = f"{key}: the Java class '{text}' does not exist, so the line has no effect"
-            settings.add(Level.WARNING, key, what, mend)
+            settings.add(Level.WARNING, key, what, mend, code="ignored_key")
     audit = settings.values.get("audit_impl_class", "")
     if audit and not audit.startswith(_PLUGIN) and not audit.endswith(".Slf4jAuditLogger"):
         what = f"audit.impl.class: the Java class {audit} cannot be loaded"
@@ -260,20 +280,28 @@ def _check_dangers(settings: Settings) -> None:
     values = settings.values
     if not values.get("force_sync", True):
         what = "forceSync=no: acknowledged writes can be lost if the machine loses power"
-        settings.add(Level.DANGER, "forceSync", what, "remove the line")
+        settings.add(Level.DANGER, "forceSync", what, "remove the line", code="unsafe_value")
     if values.get("skip_acl", False):
         what = (
             "skipACL=yes: ACLs are not checked; every client can read, change and delete everything"
         )
-        settings.add(Level.DANGER, "skipACL", what, "remove the line")
+        settings.add(Level.DANGER, "skipACL", what, "remove the line", code="unsafe_value")
     if values.get("snapshot_trust_empty", False):
         what = "snapshot.trust.empty=true hides the loss of snapshots"
-        settings.add(Level.DANGER, "snapshot.trust.empty", what, "remove it after the migration")
+        settings.add(
+            Level.DANGER,
+            "snapshot.trust.empty",
+            what,
+            "remove it after the migration",
+            code="unsafe_value",
+        )
     data_dir = values.get("data_dir")
     in_file = settings.where.get("dataDir", COMMAND_LINE) != COMMAND_LINE
     if in_file and data_dir is not None and data_dir.parts[:2] == ("/", "tmp"):
         what = f"dataDir={data_dir} is deleted when the machine reboots"
-        settings.add(Level.WARNING, "dataDir", what, "choose a persistent directory")
+        settings.add(
+            Level.WARNING, "dataDir", what, "choose a persistent directory", code="doubtful_value"
+        )
     for side, needed in (
         ("client_tls", "secureClientPort"),
         ("quorum_tls", "sslQuorum=true"),
@@ -314,26 +342,27 @@ def check_membership(
         standalone_enabled = False
     distributed = bool(membership.servers) and (not standalone_enabled or len(voters) > 1)
     if membership.servers or not standalone_enabled:
-        for fault in found:
-            key = fault.partition(":")[0] if fault.startswith("server.") else "server"
-            if fault in unusable:
-                settings.add(Level.ERROR, key, fault)
+        for key, fault in found:
+            if (key, fault) in unusable:
+                settings.add(Level.ERROR, key, fault, code="invalid_membership")
             else:
                 what = f"{fault}; the ensemble has committed this configuration, so it is used"
                 mend = "use the same settings on all members, or change the members with reconfig"
-                settings.add(Level.WARNING, key, what, mend)
+                settings.add(Level.WARNING, key, what, mend, code="invalid_membership")
     if not membership.servers:
         return distributed
     if not distributed and len(voters) == 1:
         what = "there is only one server line; the server runs standalone"
         mend = "set standaloneEnabled=false for an ensemble of one"
-        settings.add(Level.WARNING, "server", what, mend)
+        settings.add(Level.WARNING, "server", what, mend, code="single_server")
     elif len(voters) == 2:
         what = "an ensemble of two voters stops if one of them fails"
-        settings.add(Level.WARNING, "server", what, "use three servers")
+        settings.add(Level.WARNING, "server", what, "use three servers", code="even_voters")
     elif distributed and len(voters) % 2 == 0:
         what = f"{len(voters)} voters tolerate no more failures than {len(voters) - 1}"
-        settings.add(Level.WARNING, "server", what, "use an odd number of servers")
+        settings.add(
+            Level.WARNING, "server", what, "use an odd number of servers", code="even_voters"
+        )
     _check_addresses(settings, membership)
     secure = [f"server.{sid}" for sid, line in membership.servers.items() if line.secure_client]
     if secure:
@@ -342,7 +371,7 @@ def check_membership(
             "port"
         )
         mend = "if the ensemble has such members, use secureClientPort instead"
-        settings.add(Level.WARNING, secure[0], what, mend)
+        settings.add(Level.WARNING, secure[0], what, mend, code="doubtful_value")
     if distributed:
         check_my_id(settings, {**listed.servers, **membership.servers}, my_id)
     return distributed
@@ -358,7 +387,7 @@ def _check_addresses(settings: Settings, membership: Membership) -> None:
                 if first != sid:
                     what = f"server.{first} and server.{sid} both use {address.host}:{port}"
                     mend = "correct the host or the port of one of them"
-                    settings.add(Level.DANGER, f"server.{sid}", what, mend)
+                    settings.add(Level.DANGER, f"server.{sid}", what, mend, code="conflicting_keys")
 
 
 def check_my_id(settings: Settings, servers: Mapping[int, ServerLine], my_id: int | None) -> None:
@@ -371,27 +400,31 @@ def check_my_id(settings: Settings, servers: Mapping[int, ServerLine], my_id: in
                 "the file must contain the N of this server's server.N line; run "
                 "zkd init CONFIG --myid N, which keeps existing data"
             )
-            settings.add(Level.ERROR, "myid", f"{folder}/myid does not exist", mend)
+            settings.add(
+                Level.ERROR, "myid", f"{folder}/myid does not exist", mend, code="myid_missing"
+            )
         return
     if my_id not in servers:
         what = f"{folder}/myid contains {my_id}, but there is no server.{my_id} line"
-        settings.add(Level.ERROR, "myid", what, "correct the file or add the line")
+        settings.add(
+            Level.ERROR, "myid", what, "correct the file or add the line", code="invalid_myid"
+        )
     extended = values.get("extended_types_enabled", False)
     if extended and my_id > ID_MAX_EXTENDED:
         what = (
             f"the server ID {my_id} is greater than {ID_MAX_EXTENDED}, which extendedTypesEnabled "
             "does not allow"
         )
-        settings.add(Level.ERROR, "myid", what, "choose a smaller ID")
+        settings.add(Level.ERROR, "myid", what, "choose a smaller ID", code="invalid_myid")
     elif not 1 <= my_id <= ID_MAX:
         what = f"the server ID {my_id} is not between 1 and {ID_MAX}; session IDs may collide"
-        settings.add(Level.WARNING, "myid", what, "choose another ID")
+        settings.add(Level.WARNING, "myid", what, "choose another ID", code="doubtful_value")
     observer = my_id in servers and servers[my_id].role == "observer"
     if observer != (values.get("peer_type", "participant") == "observer"):
         role = "observer" if observer else "participant"
         if "peerType" in settings.raw:
             what = f"peerType differs from the server.{my_id} line, which takes precedence: {role}"
-            settings.add(Level.WARNING, "peerType", what)
+            settings.add(Level.WARNING, "peerType", what, code="conflicting_keys")
         values["peer_type"] = role
 
 
@@ -402,16 +435,34 @@ def _check_regions(settings: Settings) -> None:
         key = f"region.{name}"
         if not tenants.NAME.fullmatch(name):
             mend = "use up to 64 letters, digits, _ and -, beginning with a letter or a digit"
-            settings.add(Level.ERROR, key, f"{key}: '{name}' is not a valid region name", mend)
+            settings.add(
+                Level.ERROR,
+                key,
+                f"{key}: '{name}' is not a valid region name",
+                mend,
+                code="invalid_value",
+            )
         first = spellings.setdefault(name.lower(), name)
         if first != name:
             what = f"{key} and region.{first} differ only in letter case"
-            settings.add(Level.ERROR, key, what, "list all servers of a region on one line")
+            settings.add(
+                Level.ERROR,
+                key,
+                what,
+                "list all servers of a region on one line",
+                code="conflicting_keys",
+            )
         for sid in sids:
             home = homes.setdefault(sid, name)
             if home != name:
                 what = f"{key}: server {sid} is also in region.{home}"
-                settings.add(Level.ERROR, key, what, "list each server in one region only")
+                settings.add(
+                    Level.ERROR,
+                    key,
+                    what,
+                    "list each server in one region only",
+                    code="conflicting_keys",
+                )
 
 
 def check_region_members(settings: Settings, members: Membership) -> None:
@@ -427,4 +478,4 @@ def check_region_members(settings: Settings, members: Membership) -> None:
         if unknown is not None:
             key = f"region.{name}"
             what = f"{key}: server {unknown} is not a member, and observer {left_out} has no region"
-            settings.add(Level.WARNING, key, what, "check the server IDs")
+            settings.add(Level.WARNING, key, what, "check the server IDs", code="doubtful_value")

@@ -24,7 +24,7 @@ from zkd.base.bus.places import (
     reach,
     short_enough,
 )
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 from zkd.base.system.files import replace_bytes
 from zkd.config import holder
@@ -65,6 +65,8 @@ def _key(data_dir: Path) -> str:
 
 class InUse(OperatorError):
     """The directory has the sockets of another server."""
+
+    code = "directory_in_use"
 
     def __init__(self, folder: Path) -> None:
         what = "a server with a different dataDir is using this runtime directory"
@@ -126,14 +128,14 @@ def prepare_runtime_dir(directory: Path) -> None:
 def _not_created(directory: Path, error: OSError) -> OperatorError:
     what = f"the runtime directory cannot be created: {error.strerror}"
     mend = "set runtime.dir to a directory that this user can create"
-    return OperatorError(what, str(directory), mend)
+    return OperatorError(what, str(directory), mend, code=system_code(error))
 
 
 def _refuse_foreign(directory: Path, status: os.stat_result) -> None:
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid():
         what = "the runtime directory is owned by another user or is not a directory"
         mend = "remove it, or set runtime.dir to a private directory"
-        raise OperatorError(what, str(directory), mend)
+        raise OperatorError(what, str(directory), mend, code="wrong_owner")
 
 
 def _refuse_in_use(directory: Path, data_dir: Path) -> None:
@@ -160,6 +162,7 @@ def _try_socket(folder: Path) -> None:
         f"cannot create a Unix socket in the runtime directory: {why}",
         str(folder),
         "set runtime.dir to a directory on a local file system",
+        code="no_unix_socket",
     )
 
 

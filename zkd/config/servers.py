@@ -241,24 +241,28 @@ def _is_number(text: str) -> bool:
 
 def faults(
     membership: Membership, *, standalone_enabled: bool, multi_address: bool = True
-) -> Iterable[str]:
-    """Why a server with these settings cannot use a configuration, each error as a sentence.
+) -> Iterable[tuple[str, str]]:
+    """Yield why a server with these settings cannot use a configuration: a key and a sentence each.
 
     The start of a server and `reconfig` both ask here, so a leader commits no configuration that
     it would refuse in its files.
     """
     voters, observers = membership.voters(), membership.observers()
     if not voters and not standalone_enabled:
-        yield "standaloneEnabled=false requires a server line for at least one participant"
-    elif not voters and observers:
-        yield "there are observers but no participants"
-    elif len(voters) == 1 and standalone_enabled and observers:
         yield (
-            "there are observers but only one participant, which requires standaloneEnabled=false"
+            "server",
+            "standaloneEnabled=false requires a server line for at least one participant",
         )
+    elif not voters and observers:
+        yield "server", "there are observers but no participants"
+    elif len(voters) == 1 and standalone_enabled and observers:
+        needed = "standaloneEnabled=false"
+        yield "server", f"there are observers but only one participant, which requires {needed}"
     for line in membership.servers.values():
-        yield from line_faults(line, multi_address=multi_address)
-    yield from group_faults(membership)
+        for fault in line_faults(line, multi_address=multi_address):
+            yield f"server.{line.id}", fault
+    for fault in group_faults(membership):
+        yield "server", fault
 
 
 def line_faults(line: ServerLine, *, multi_address: bool) -> Iterable[str]:

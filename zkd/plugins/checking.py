@@ -69,7 +69,9 @@ def check_plugins(config: Config) -> Checked:
             level = Level.ERROR if name in required else Level.WARNING
             what = f"{refusal.source} cannot be used: {refusal.reason}"
             mend = f"check its settings (plugin.{name}.*), or repair or disable the plugin"
-            checked.findings.append(Finding(level, required.get(name, name), what, mend=mend))
+            checked.findings.append(
+                Finding(level, required.get(name, name), what, mend=mend, code="plugin_unusable")
+            )
     checked.findings += _not_installed(config, {point.name for point in points})
     checked.findings += _invalid_default_acls(config)
     reloading = {one.source.plugin for one in plugins.auth if loader.overrides(one.item, "reload")}
@@ -89,7 +91,10 @@ def probe_back_ends(config: Config) -> Iterator[Finding]:
         for one in probing:
             key = f"plugin.{one.source.plugin}"
             faults = _probe(one.item)
-            yield from (Finding(Level.ERROR, key, CONCEALED.text(what), key) for what in faults)
+            yield from (
+                Finding(Level.ERROR, key, CONCEALED.text(what), key, code="backend_failed")
+                for what in faults
+            )
             if not faults:
                 yield Finding(Level.NOTE, key, "the back end accepts the settings", key)
     if not probing:
@@ -121,7 +126,13 @@ def _not_installed(config: Config, installed: set[str]) -> Iterator[Finding]:
         if name not in installed:
             level = Level.DANGER if name.startswith("audit.") else Level.WARNING
             what = f"{key}: no plugin {name} is installed, so the server will run without it"
-            yield Finding(level, key, what, mend="correct the name; `zkd plugins` lists all")
+            yield Finding(
+                level,
+                key,
+                what,
+                mend="correct the name; `zkd plugins` lists all",
+                code="plugin_missing",
+            )
 
 
 def named_files(config: Config) -> list[NamedFile]:
@@ -176,4 +187,4 @@ def _invalid_default_acls(config: Config) -> Iterator[Finding]:
                     if scheme != "auth" and not registry.is_valid(scheme or "", id_ or ""):
                         what = f"{key}: no plugin accepts entry {number}, so creates will fail"
                         mend = f"correct the entry, or enable the scheme {scheme}"
-                        yield Finding(Level.WARNING, key, what, mend=mend)
+                        yield Finding(Level.WARNING, key, what, mend=mend, code="doubtful_value")

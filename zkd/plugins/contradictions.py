@@ -42,8 +42,8 @@ def contradictions(config: Config, providers: Iterable[Loaded[AuthProvider]]) ->
     ]
 
 
-def _warning(key: str, what: str, mend: str) -> Finding:
-    return Finding(Level.WARNING, key, what, mend=mend)
+def _warning(key: str, what: str, mend: str, code: str = "conflicting_keys") -> Finding:
+    return Finding(Level.WARNING, key, what, mend=mend, code=code)
 
 
 def _shut_out(config: Config, logins: list[str]) -> Iterator[Finding]:
@@ -64,14 +64,14 @@ def _shut_out(config: Config, logins: list[str]) -> Iterator[Finding]:
         yield _warning(key, what, f"set {key}={','.join((*listed, *unlisted))}")
     elif listed and key not in (_ONLY_SASL, _ENFORCED):
         what = f"{_ENFORCED} has no effect without enforce.auth.enabled=true"
-        yield _warning(_ENFORCED, what, "set that key, or remove the line")
+        yield _warning(_ENFORCED, what, "set that key, or remove the line", "ignored_key")
     if logins and config.listen_port < 0 and config.client_tls.client_auth == "need":
         what = (
             f"clients that log in with {', '.join(logins)} also need a certificate; auth: in an "
             "ACL stores its subject, and so admits everyone who shares the certificate"
         )
         mend = f"give each user a certificate, or set ssl.clientAuth=want and {_ENFORCED}"
-        yield Finding(Level.NOTE, "ssl.clientAuth", what, mend=mend)
+        yield Finding(Level.NOTE, "ssl.clientAuth", what, mend=mend, code="doubtful_value")
 
 
 def _unreachable(config: Config, provided: set[str]) -> Iterator[Finding]:
@@ -99,7 +99,9 @@ def _unreachable(config: Config, provided: set[str]) -> Iterator[Finding]:
                 mend = mends.get(scheme, "correct the scheme, or install and configure its plugin")
                 if scheme == "x509" and key.startswith("role."):
                     mend = "set admin.forceHttps=true and admin.needClientAuth=true"
-                yield _warning(key, f"{key}: nobody can log in with {entry}", mend)
+                yield _warning(
+                    key, f"{key}: nobody can log in with {entry}", mend, "unusable_scheme"
+                )
 
 
 def _roles(config: Config) -> Mapping[str, tuple[RoleMember, ...]]:
@@ -138,10 +140,10 @@ def _idle_roles(config: Config) -> Iterator[Finding]:
             f"{key} is not set, so every account that may read / can list sessions, read settings "
             "and reset statistics without a role"
         )
-        yield _warning(key, what, f"{REQUIRE_ROLES}; or {key}=false")
+        yield _warning(key, what, f"{REQUIRE_ROLES}; or {key}=false", "missing_key")
     elif config.four_letter_operators:
         what = f"4lw.operators has no effect without {key}=true"
-        yield _warning("4lw.operators", what, "set that key, or remove the line")
+        yield _warning("4lw.operators", what, "set that key, or remove the line", "ignored_key")
 
 
 def _idle_superusers(config: Config) -> Iterator[Finding]:

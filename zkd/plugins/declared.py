@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
 from zkd.config import kinds
 from zkd.config.findings import Finding, Level
@@ -92,7 +92,8 @@ def problems(
                 f"chmod o= {shlex.quote(str(path))}; if other users have had access to this "
                 "machine, create a new secret"
             )
-            errors.append(SettingError(name, f"any user on this machine can read {path}", mend))
+            problem = f"any user on this machine can read {path}"
+            errors.append(SettingError(name, problem, mend, code="files_exposed"))
     return errors
 
 
@@ -139,7 +140,7 @@ def finding(plugin: str, error: SettingError) -> Finding:
     key = f"plugin.{plugin}.{error.name}"
     mend = str(error.mend) or "correct the setting; see the plugin's documentation"
     what = f"{key}: {CONCEALED.text(str(error.problem))}"
-    return Finding(Level.ERROR, key, what, mend=CONCEALED.text(mend))
+    return Finding(Level.ERROR, key, what, mend=CONCEALED.text(mend), code=error.code)
 
 
 def by_key(declared: Sequence[Setting]) -> dict[str, Setting]:
@@ -162,7 +163,9 @@ def _nearest(name: str, known: Mapping[str, Setting]) -> str:
 
 def _unknown(name: str, meant: str, known: Mapping[str, Setting]) -> SettingError:
     listed = f"remove the line; the plugin's settings are: {', '.join(known) or 'none'}"
-    return SettingError(name, "unknown setting", f"did you mean {meant}?" if meant else listed)
+    return SettingError(
+        name, "unknown setting", f"did you mean {meant}?" if meant else listed, code="unknown_key"
+    )
 
 
 def _value(setting: Setting, given: Mapping[str, str]) -> Any:
@@ -173,7 +176,7 @@ def _value(setting: Setting, given: Mapping[str, str]) -> Any:
     if setting.required and (not text or _parsed(setting, text) == ()):
         other = f" or {name}{FROM_FILE}" if _is_secret_value(setting) else ""
         problem = "the setting is required, but " + ("missing" if text is None else "empty")
-        raise SettingError(name, problem, f"set {name}{other}: {setting.help}")
+        raise SettingError(name, problem, f"set {name}{other}: {setting.help}", code="missing_key")
     value = None if text is None else _parsed(setting, text)
     if isinstance(value, Path):
         _content(name, value, 0)
@@ -188,23 +191,32 @@ def _secret(name: str, given: Mapping[str, str], text: str | None) -> str | None
     key = name + FROM_FILE
     if key not in given:
         if name in given and not text:
-            raise SettingError(name, "the secret is empty", "set a value, or remove the line")
+            raise SettingError(
+                name, "the secret is empty", "set a value, or remove the line", code="no_password"
+            )
         return text
     if name in given:
-        raise SettingError(key, f"{name} is set too", "remove one of the two lines")
+        raise SettingError(
+            key, f"{name} is set too", "remove one of the two lines", code="conflicting_keys"
+        )
     path = _parsed(Setting(key, "", "file"), given[key].strip())
     if path is None:
         raise SettingError(key, "the path is empty", "specify a file, or remove the line")
     data = _content(key, path, SECRET_FILE_MAX + 1)
     mend = "write the secret on the first line"
     if len(data) > SECRET_FILE_MAX:
-        raise SettingError(key, f"{path} is larger than {kinds.show_bytes(SECRET_FILE_MAX)}", mend)
+        raise SettingError(
+            key,
+            f"{path} is larger than {kinds.show_bytes(SECRET_FILE_MAX)}",
+            mend,
+            code="too_large",
+        )
     try:
         secret = textfiles.text_of(data, str(path), "").partition("\n")[0]
     except OperatorError as error:
         raise SettingError(key, error.what, error.mend) from None
     if not secret.strip():
-        raise SettingError(key, f"{path} contains no secret", mend)
+        raise SettingError(key, f"{path} contains no secret", mend, code="no_password")
     CONCEALED.learn_declared(secret, secret.strip())
     return secret
 
@@ -221,7 +233,9 @@ def _content(name: str, path: Path, size: int) -> bytes:
             os.close(descriptor)
     except OSError as error:
         mend = rights.how_to_read(path, error, "specify an existing file")
-        raise SettingError(name, f"{path} cannot be read: {error.strerror}", mend) from None
+        raise SettingError(
+            name, f"{path} cannot be read: {error.strerror}", mend, code=system_code(error)
+        ) from None
 
 
 def _parsed(setting: Setting, text: str) -> Any:

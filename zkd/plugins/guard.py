@@ -50,7 +50,7 @@ def described(error: BaseException) -> str:
     The type is omitted for errors that are meant for the operator.
     """
     if isinstance(error, OperatorError):
-        return f"{error.where}: {error.what}".removeprefix(": ")
+        return f"{error.where}: {error.what}" if error.where else error.what
     try:
         return f"{type(error).__name__}: {error}"
     except Exception:  # noqa: BLE001  a plugin's __str__

@@ -241,6 +241,7 @@ def required_auth(config: api.Config) -> dict[str, str]:
                 where=key,
                 mend="a Java class cannot run in zkd: install a plugin for its scheme and write "
                 f"{key}=plugin:NAME, or remove the line",
+                code="unsupported",
             )
         required[f"auth.{name}"] = key
     for key, plugin in NEEDING.items():
@@ -260,9 +261,9 @@ def check_required(config: api.Config, points: Iterable[EntryPoint] | None = Non
         found.setdefault(plugin.source.plugin, plugin)
     for name, key in required_auth(config).items():
         if name not in found:
-            raise _missing(name, key, "it is not installed")
+            raise _missing(name, key, "it is not installed", code="plugin_missing")
         if not found[name].enabled:
-            raise _missing(name, key, "it is disabled by plugins.disabled")
+            raise _missing(name, key, "it is disabled by plugins.disabled", code="plugin_disabled")
 
 
 def unclaimed(config: api.Config, points: Iterable[EntryPoint] | None = None) -> Iterator[Finding]:
@@ -285,7 +286,7 @@ def unclaimed(config: api.Config, points: Iterable[EntryPoint] | None = None) ->
             if meant:
                 mend = f"did you mean plugin.{meant[0]}.*?"
             what = f"{key} has no effect, because no plugin {name} is installed"
-            yield Finding(Level.WARNING, key, what, mend=mend)
+            yield Finding(Level.WARNING, key, what, mend=mend, code="plugin_missing")
 
 
 def is_off(config: api.Config, plugin: str, declarations: Sequence[api.Setting]) -> bool:
@@ -333,7 +334,7 @@ def load(
 def first_of(findings: Sequence[Finding]) -> OperatorError:
     """Return the first finding as an error, which mentions the number of the others."""
     others = f" (and {len(findings) - 1} more; see `zkd config check`)" if findings[1:] else ""
-    return OperatorError(findings[0].what + others, mend=findings[0].mend)
+    return OperatorError(findings[0].what + others, mend=findings[0].mend, code=findings[0].code)
 
 
 def gather(
@@ -495,13 +496,16 @@ def demand(
         raise _missing(name, key, "it provides no scheme with this configuration")
 
 
-def _missing(name: str, key: str, why: str, mend: str = "") -> OperatorError:
+def _missing(
+    name: str, key: str, why: str, mend: str = "", code: str = "plugin_unusable"
+) -> OperatorError:
     return OperatorError(
         what=f"auth plugin {name} cannot be used: {why}",
         where=key,
         mend=mend
         or "install or repair the plugin in the environment in which zkd runs (`zkd plugins` "
         "lists the installed plugins), or remove the line",
+        code=code,
     )
 
 

@@ -118,7 +118,11 @@ class RunningPlugins:
                     config = with_keys_of(name, self._config.raw, keys)
                     outcomes[name] = self._reload(plugins, name, config, permissions=True)
                 except OperatorError as error:
-                    refusal = {"what": error.what[:TEXT_MAX], "mend": error.mend[:TEXT_MAX]}
+                    refusal = {
+                        "what": error.what[:TEXT_MAX],
+                        "mend": error.mend[:TEXT_MAX],
+                        "code": error.code,
+                    }
                     self._tell(plugins_answer=number, outcomes={}, refusal=refusal)
                     return
         self._tell(plugins_answer=number, outcomes=outcomes)

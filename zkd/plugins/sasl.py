@@ -102,7 +102,9 @@ def _naming(config: Config, realm: str) -> principals.Naming:
     try:
         rules = principals.parse_rules(config.get(key) or "DEFAULT")
     except ValueError as error:
-        raise OperatorError(str(error), key, "the format is RULE:[1:$1](match)s/from/to/") from None
+        raise OperatorError(
+            str(error), key, "the format is RULE:[1:$1](match)s/from/to/", code="invalid_value"
+        ) from None
     return principals.Naming(
         rules,
         realm,

@@ -46,14 +46,17 @@ class SettingError(ValueError):
     """Raised by a hook or by `reload` for a setting that cannot be used.
 
     `name` is the setting without the plugin's prefix. `problem` says what is wrong, and `mend` says
-    what to do. zkd shows both with the full key.
+    what to do. zkd shows both with the full key. `code` names the kind of problem for programs.
     """
 
-    def __init__(self, name: str, problem: str, mend: str = "") -> None:
+    def __init__(
+        self, name: str, problem: str, mend: str = "", *, code: str = "invalid_value"
+    ) -> None:
         super().__init__(name, problem, mend)
         self.name = name
         self.problem = problem
         self.mend = mend
+        self.code = code
 
     def __str__(self) -> str:
         return f"{self.name}: {self.problem}"

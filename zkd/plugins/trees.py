@@ -250,7 +250,7 @@ def require_data(server: Config) -> None:
     mend = "specify the server's configuration file or its dataDir"
     if (server.data_dir / "version-2").is_dir():
         mend = "this is the dataDir of an Apache ZooKeeper server: its data is in version-2"
-    raise OperatorError("no zkd server data found", str(server.data_log_dir), mend)
+    raise OperatorError("no zkd server data found", str(server.data_log_dir), mend, code="no_data")
 
 
 @contextmanager
@@ -262,4 +262,4 @@ def reading_tree(where: Path) -> Iterator[None]:
         if database.is_full(error):
             raise DiskFull(str(where)) from error
         what = f"the tree cannot be read: {error}"
-        raise OperatorError(what, str(where), "see `zkd check`") from error
+        raise OperatorError(what, str(where), "see `zkd check`", code="tree_damaged") from error

@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.telemetry.logs.event_file import Queue
 
-NOT_SERVING = "Not serving"
-"""The beginning of a member's status text while the member refuses clients."""
 DESCRIPTORS_MAX = 253
 """The most file descriptors that Linux passes with one packet (SCM_MAX_FD)."""
 ALIVE_INTERVAL_S = 1.0
@@ -160,9 +158,12 @@ class Child:
         """Report to the supervisor that this process has started and does its work."""
         self.say(ready=True, **more)
 
-    def alive(self, now: float | None = None, about: Callable[[], str] | None = None) -> None:
+    def alive(
+        self, now: float | None = None, about: Callable[[], tuple[bool, str]] | None = None
+    ) -> None:
         """At most once a second, send the supervisor a heartbeat, recreate removed bus sockets and
-        trim the heap if due. The main loop must call this often. `about` gives systemd's status."""
+        trim the heap if due. The main loop must call this often. `about` returns whether the
+        server serves clients, and the text for systemd's status line."""
         now = time.monotonic() if now is None else now
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
@@ -174,7 +175,8 @@ class Child:
             if about is None:
                 self.say(alive=True)
             else:
-                self.say(alive=True, about=about())
+                serves, text = about()
+                self.say(alive=True, serves=serves, about=text)
 
     def report_stacks(self, number: int, frame: FrameType | None) -> None:
         """Handle SIGQUIT: send all threads' stacks to the supervisor, which logs them. Ignore a

@@ -96,6 +96,7 @@ class Engine:
                 "the data of this server was removed while it was running",
                 str(log_path),
                 "restore the directory, or stop the server and restore a snapshot (docs/repair.md)",
+                code="data_removed",
             )
         with explained(self.data_dir, "check the owner and permissions of the directories"):
             self._locks = self._lock()
@@ -140,6 +141,7 @@ class Engine:
                 "this directory does not exist, and datadir.autocreate=false prevents creating it",
                 str(folder),
                 "check that the volume is mounted, or create the directory",
+                code="directory_missing",
             )
         folder.mkdir(parents=True, exist_ok=True)
 
@@ -430,7 +432,9 @@ class Engine:
         new: TreeWriter = self._guarded(lambda: TreeWriter(path, self.settings))
         try:
             if (new.id, new.generation, new.zxid) != (self.log.meta.id, number, zxid):
-                raise TreeDamaged("this is not the expected tree", str(new.path))
+                raise TreeDamaged(
+                    "this is not the expected tree", str(new.path), code="files_mismatch"
+                )
             self._guarded(lambda: new.set_fuzzy(fuzzy_upto))
             self._guarded(lambda: self._configure(new))
             self._guarded(lambda: self.log.replace(number, zxid, epochs, chain(staged, [rows])))

@@ -46,6 +46,8 @@ class LogCorrupt(OperatorError):
     """A row of the log is missing or does not match its CRC. `zxid` is the first bad row, and
     `good` is the last zxid before it."""
 
+    code = "log_corrupt"
+
     def __init__(self, what: str, where: str, *, zxid: int, good: int, mend: str = "") -> None:
         super().__init__(what, where, mend)
         self.zxid = zxid
@@ -55,10 +57,14 @@ class LogCorrupt(OperatorError):
 class LogMissing(OperatorError):
     """The server has a tree file, but no transaction log."""
 
+    code = "log_missing"
+
 
 class LogBehind(OperatorError):
     """The log ends before a zxid that this server has reported as durable, or before its own tree.
     It ends at `end`, and should reach `promised`."""
+
+    code = "log_behind"
 
     def __init__(self, what: str, where: str, *, end: int, promised: int, mend: str = "") -> None:
         super().__init__(what, where, mend)
@@ -69,6 +75,8 @@ class LogBehind(OperatorError):
 class DiskFull(OperatorError):
     """The disk is too full to open the files."""
 
+    code = "disk_full"
+
     def __init__(self, where: str) -> None:
         super().__init__("the disk is full", where, "free disk space; no data was lost")
 
@@ -76,10 +84,14 @@ class DiskFull(OperatorError):
 class TreeDamaged(OperatorError):
     """tree-N.db is unreadable, has lost changes that were fsynced, or needs purged log rows."""
 
+    code = "tree_damaged"
+
 
 class RowDamaged(TreeDamaged, ClientRefusal):
     """A row of the tree does not match its checksum, or its page cannot be read. Only the request
     that needs the row is refused, with DATAINCONSISTENCY."""
+
+    code = "row_damaged"
 
     def __init__(self, what: str, where: str, mend: str = MEND_ROW) -> None:
         Exception.__init__(self, what, where, mend)
@@ -102,11 +114,13 @@ def inaccessible(path: Path, error: BaseException) -> OperatorError | None:
     else:
         return None
     how = mend or "check the disk and the permissions"
-    return OperatorError(f"cannot be opened: {error}", str(path), how)
+    return OperatorError(f"cannot be opened: {error}", str(path), how, code="cannot_open")
 
 
 class RowsPurged(LogCorrupt):
     """The transactions that a reader wants have been purged. The tree file has their changes."""
+
+    code = "log_purged"
 
 
 LOG_DAMAGE = (LogCorrupt, apsw.CorruptError, apsw.IOError, UnicodeDecodeError)

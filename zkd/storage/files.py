@@ -134,6 +134,7 @@ class DirectoryLock:
             f"another zkd server (pid {holder}) is using this directory",
             str(self.path.parent),
             "stop that server, or give this server another dataDir and dataLogDir",
+            code="directory_in_use",
         )
 
     def renew(self) -> None:

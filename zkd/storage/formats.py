@@ -68,13 +68,12 @@ LOG_WITH_VALUES: Final = 3
 """The number of the storage format that a log has while it has value files (txnlog/values.py)."""
 TREE: Final = max(TREES)
 """The number of the storage format in which a new tree file is created."""
-MEND_EMPTY: Final = "put back its -wal file if it had one"
 
 
 def refusal(meta: Mapping[str, Any], known: Mapping[int, Format]) -> tuple[str, str]:
     """Return the error text and the remedy for a file whose `meta` names no `known` format."""
     if "format" not in meta:
-        return "it is empty, or is not a file of zkd", MEND_EMPTY
+        return "it is empty, or is not a file of zkd", "put back its -wal file if it had one"
     served = ", ".join(map(str, sorted(known)))
     what = f"it has storage format {meta.get('format')!r}, but this version of zkd reads {served}"
     since = meta.get("since")

@@ -28,7 +28,7 @@ from tests.harness.disks import fill, mounted
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd import cli, testing
-from zkd.server.peer.storage_link import DISK_FULL
+from zkd.telemetry.status.reasons import DISK_FULL
 
 SIZE_MIB = 24
 SETTINGS = {"tickTime": "500", "minSessionTimeout": "4000", "flush.interval": "200"}
@@ -148,12 +148,12 @@ def test_status_shell_and_log_say_that_the_disk_is_full(
         writer = Writer(server)
         ballast = writer.exhaust(disk)
         assert cli.main(["status", server.hosts]) == 1
-        assert f"no writes: {DISK_FULL}" in capsys.readouterr().out
+        assert DISK_FULL.text in capsys.readouterr().out
         assert cli.main(["status", server.hosts, "--json"]) == 1
         (one,) = json.loads(capsys.readouterr().out)["servers"]
         assert (one["serving"], one["writable"]) == (True, False)
         assert cli.main(["shell", "-s", server.hosts, "-t", "1", "create", "/x"]) == 1
-        assert capsys.readouterr().err.endswith(f" 1 s: {DISK_FULL}\n")
+        assert capsys.readouterr().err.endswith(f" 1 s: {DISK_FULL.text}\n")
         ballast.unlink()
         assert cli.main(["status", server.hosts, "--wait", "20"]) == 0
         log = [line for line in server.log.read_text().splitlines() if "log.full" in line]

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from zkd import cli
 from zkd.config.advice import Measured, Times, needed
 
@@ -47,10 +48,10 @@ def test_check_measures_and_names_what_is_short(
         assert cli.main(["config", "check", str(file), "--measure", "--json"]) == 0
     told = json.loads(capsys.readouterr().out)
     found = {one["key"]: one for one in told["findings"] if one["level"] != "danger"}
-    assert (
-        "300 MB of data: tickTime=2000, initLimit=32 and syncLimit=2 " in found["tickTime"]["what"]
+    assert_facts(
+        found["tickTime"]["what"], "300 MB", "tickTime=2000", "initLimit=32", "syncLimit=2"
     )
     assert found["initLimit"]["mend"] == "initLimit=32"
-    assert "cannot be reached" in found["server.3"]["what"]
+    assert found["server.3"]["code"] == "unreachable"
     assert "syncLimit" not in found
     assert "server.2" not in found

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from zkd.config import Config, ConfigError, Level, load
+from tests.harness.errors import raises
+from zkd.config import Config, Level, load
 from zkd.config.derived import fixed_at_start, own_addresses, reachable
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import Membership, parse_membership
@@ -55,17 +56,14 @@ def warnings(config: Config) -> str:
 @pytest.mark.parametrize(
     ("lines", "fault"),
     [
-        (
-            THREE + "server.4=a:1:2|b:1:2:observer;3",
-            "multiple addresses require multiAddress.enabled",
-        ),
-        ("server.1=zk1:2888:3888;2181\nserver.2=b:1:2:observer", "only one participant"),
+        (THREE + "server.4=a:1:2|b:1:2:observer;3", "multiAddress.enabled"),
+        ("server.1=zk1:2888:3888;2181\nserver.2=b:1:2:observer", "standaloneEnabled=false"),
     ],
 )
 def test_what_the_settings_forbid_is_a_warning_once_it_is_committed(
     tmp_path: Path, lines: str, fault: str
 ) -> None:
-    with pytest.raises(ConfigError, match=fault):
+    with raises("invalid_membership", fault):
         load(template(tmp_path, lines))
     path = template(tmp_path)
     committed = commit(load(path), lines)

@@ -129,7 +129,6 @@ def sources() -> str:
         ROOT / "zkd" / "server" / "frontend" / "flow" / "limits.py",
     )
     derived = (ROOT / "zkd" / "config" / "derived.py").read_text()  # the settings of libraries
-    derived += (ROOT / "zkd" / "config" / "gate.py").read_text()  # the admin port calls it
     derived += "".join(path.read_text() for path in (ROOT / "zkd" / "config" / "tls").glob("*.py"))
     return (
         "\n".join(

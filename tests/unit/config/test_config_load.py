@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from operator import attrgetter
 from pathlib import Path
 
 import pytest
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import assert_facts, matches, raises
 from zkd.config import Config, ConfigError, Finding, Level, examine, load
 from zkd.config.derived import storage_settings
-from zkd.config.needs import NO_EFFECT
-from zkd.config.reader import _NO_COMMENT
 from zkd.server.frontend.reading.replica import cache_share
 
 BASE = "dataDir=/var/lib/zkd\nclientPort=2181\n"
@@ -33,10 +30,10 @@ def findings(folder: Path, text: str) -> list[Finding]:
     return list(examine(write(folder, BASE + text)).findings)
 
 
-def faults(folder: Path, text: str) -> list[str]:
+def faults(folder: Path, text: str) -> tuple[Finding, ...]:
     with pytest.raises(ConfigError) as caught:
         load(write(folder, text))
-    return [finding.what for finding in caught.value.findings]
+    return caught.value.findings
 
 
 def test_without_a_file_it_is_a_standalone_server_on_loopback(
@@ -118,84 +115,77 @@ def test_all_faults_are_told_at_once_with_their_lines(tmp_path: Path) -> None:
         load(path)
     places = {finding.where for finding in caught.value.findings}
     assert {f"{path}:{line}" for line in (1, 2, 3, 4)} <= places
-    text = str(caught.value)
-    assert isinstance(caught.value, OperatorError)
-    for part in ("tickTime", "clientPort", "localSessionsEnabled", "dataDir is not set"):
-        assert part in text
+    assert caught.value.code == "invalid_config"
+    assert_facts(str(caught.value), "tickTime", "clientPort", "localSessionsEnabled", "dataDir")
 
 
 def test_a_single_fault_reads_as_what_where_mend(tmp_path: Path) -> None:
     path = write(tmp_path, BASE + "tickTime=0\n")
-    with pytest.raises(ConfigError) as caught:
+    with raises("invalid_value", "tickTime", "'0'", 1) as caught:
         load(path)
-    assert re.match(r"tickTime: '0' .*least 1", caught.value.what)
     assert caught.value.where == f"{path}:3"
     assert caught.value.mend
 
 
 def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="cannot be read: No such file"):
+    with raises("not_found", "none.cfg"):
         load(tmp_path / "none.cfg")
 
 
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        ("clientPort=2181\n", "dataDir is not set"),
-        ("dataDir=/d\n", "no client port is set"),
-        ("dataDir=/d\nclientPortAddress=::1\n", "clientPortAddress is set but clientPort is not"),
-        (
-            "dataDir=/d\nclientPort=1\nsecureClientPortAddress=::1\n",
-            "secureClientPortAddress is set but secureClientPort is not",
-        ),
-        (BASE + "secureClientPort=2181\n", "are both 2181"),
-        (BASE + "minSessionTimeout=100000\n", "minSessionTimeout is larger"),
-        (BASE + "electionAlg=2\n", "electionAlg: '2'"),
-        (BASE + "quorum.auth.serverRequireSasl=true\n", "requires quorum.auth.enableSasl"),
-        (BASE + "enforce.auth.enabled=true\n", "requires enforce.auth.schemes"),
+        ("clientPort=2181\n", "missing_key dataDir"),
+        ("dataDir=/d\n", "missing_key clientPort=2181"),
+        ("dataDir=/d\nclientPortAddress=::1\n", "missing_key clientPortAddress"),
+        ("dataDir=/d\nclientPort=1\nsecureClientPortAddress=::1\n", "missing_key secureClientPort"),
+        (BASE + "secureClientPort=2181\n", "conflicting_keys secureClientPort 2181"),
+        (BASE + "minSessionTimeout=100000\n", "conflicting_keys minSessionTimeout"),
+        (BASE + "electionAlg=2\n", "invalid_value electionAlg '2'"),
+        (BASE + "quorum.auth.serverRequireSasl=true\n", "missing_key quorum.auth.enableSasl"),
+        (BASE + "enforce.auth.enabled=true\n", "missing_key enforce.auth.schemes"),
         (
             BASE + "quorum.auth.enableSasl=true\nquorum.auth.serverRequireSasl=true\n",
-            "requires quorum.auth.learnerRequireSasl",
+            "missing_key quorum.auth.learnerRequireSasl",
         ),
-        (BASE + "peerType=leader\n", "'leader' is not one of"),
-        (BASE + "authProvider.1=com.example.Auth\n", "com.example.Auth cannot be loaded"),
+        (BASE + "peerType=leader\n", "invalid_value peerType 'leader'"),
+        (BASE + "authProvider.1=com.example.Auth\n", "unsupported com.example.Auth"),
         (
             BASE + "audit.enable=true\naudit.impl.class=com.example.Audit\n",
-            "com.example.Audit cannot be loaded",
+            "unsupported com.example.Audit",
         ),
-        (BASE + "metricsProvider.className=com.example.M\n", "'com.example.M' is not one of"),
-        (
-            BASE + "secureClientPort=1\nssl.keyStore.location=/k.bcfks\n",
-            "BCFKS stores cannot be read",
-        ),
+        (BASE + "metricsProvider.className=com.example.M\n", "invalid_value 'com.example.M'"),
+        (BASE + "secureClientPort=1\nssl.keyStore.location=/k.bcfks\n", "unsupported /k.bcfks"),
         (
             BASE + "sslQuorum=true\nssl.quorum.context.supplier.class=x\n",
-            "ssl.quorum.context.supplier.class cannot be used",
+            "unsupported ssl.quorum.context.supplier.class",
         ),
-        (BASE + "server.1=a\n", "server.1: 'a' does not have the form"),
-        (BASE + "weight.1=x\n", "'x' is not a valid weight"),
-        (BASE + "version=xyz\n", "'xyz' is not a hexadecimal version"),
-        (BASE + "server.three=c:1:2\n", "server.three: 'three' is not the ID of a server"),
-        (BASE + "group.a=1:2\n", "group.a: 'a' is not the ID of a group"),
-        (BASE + "standaloneEnabled=false\n", "requires a server line for at least one"),
-        (BASE + "admin.serverPort=-5\n", "admin.serverPort: '-5'"),
-        (BASE + "frontends=0\n", "frontends: '0' is not at least 1"),
+        (BASE + "server.1=a\n", "invalid_value server.1 'a' host:"),
+        (BASE + "weight.1=x\n", "invalid_value weight.1 'x'"),
+        (BASE + "version=xyz\n", "invalid_value version 'xyz'"),
+        (BASE + "server.three=c:1:2\n", "invalid_value server.three 'three'"),
+        (BASE + "group.a=1:2\n", "invalid_value group.a 'a'"),
+        (BASE + "standaloneEnabled=false\n", "invalid_membership standaloneEnabled=false"),
+        (BASE + "admin.serverPort=-5\n", "invalid_value admin.serverPort '-5'"),
+        (BASE + "frontends=0\n", "invalid_value frontends '0' 1"),
     ],
 )
 def test_a_configuration_that_cannot_be_used(tmp_path: Path, text: str, fault: str) -> None:
     found = faults(tmp_path, text)
-    assert any(fault in what for what in found), found
+    assert any(matches(finding, *fault.split()) for finding in found), found
 
 
 def test_an_unknown_key_warns_with_the_nearest_name_and_strict_refuses(tmp_path: Path) -> None:
     path = write(tmp_path, BASE + "maxClientCnxs=5\nclientport=2\nqqq.zzz=1\n")
     config = load(path)
-    assert [(w.level, w.key, w.mend.split()[-1]) for w in config.warnings[:2]] == [
-        (Level.WARNING, "maxClientCnxs", "maxClientCnxns?"),
-        (Level.WARNING, "clientport", "clientPort?"),
+    typo, case, far = config.warnings
+    assert [(w.level, w.key) for w in config.warnings] == [
+        (Level.WARNING, key) for key in ("maxClientCnxs", "clientport", "qqq.zzz")
     ]
-    [far] = config.warnings[2:]
-    assert (far.level, far.key, far.mend) == (Level.WARNING, "qqq.zzz", "remove it")
+    assert matches(typo, "unknown_key", "maxClientCnxns")
+    assert matches(case, "unknown_key", "clientPort")
+    assert matches(far, "unknown_key")
+    assert "?" not in far.mend
     with pytest.raises(ConfigError) as caught:
         load(path, strict=True)
     assert len(caught.value.findings) == 3
@@ -204,22 +194,19 @@ def test_an_unknown_key_warns_with_the_nearest_name_and_strict_refuses(tmp_path:
 @pytest.mark.parametrize(
     ("line", "mend"),
     [
-        ("server1=a:2888:3888", "did you mean server.1?"),
-        ("server-2=a:2888:3888", "did you mean server.2?"),
-        ("Server.03=a:2888:3888", "did you mean server.3?"),
-        ("weight_1=2", "did you mean weight.1?"),
-        (
-            "requireClientAuthScheme=sasl",
-            "to require authentication, set enforce.auth.enabled=true and "
-            "enforce.auth.schemes=sasl",
-        ),
+        ("server1=a:2888:3888", "server.1"),
+        ("server-2=a:2888:3888", "server.2"),
+        ("Server.03=a:2888:3888", "server.3"),
+        ("weight_1=2", "weight.1"),
+        ("requireClientAuthScheme=sasl", "enforce.auth.enabled=true enforce.auth.schemes=sasl"),
     ],
 )
 def test_a_key_that_is_nearly_right_is_reported_with_what_was_meant(
     tmp_path: Path, line: str, mend: str
 ) -> None:
     [warning] = findings(tmp_path, line + "\n")
-    assert (warning.level, warning.mend) == (Level.WARNING, mend)
+    assert (warning.level, warning.code) == (Level.WARNING, "unknown_key")
+    assert_facts(warning.mend, *mend.split())
 
 
 SERVERS = "initLimit=5\nsyncLimit=2\nserver.1=a:2888:3888\nserver.2=b:2888:3888\n"
@@ -230,25 +217,25 @@ def test_a_server_line_that_replaces_another_is_a_danger(tmp_path: Path) -> None
     found = findings(tmp_path, SERVERS + "server.2=c:2888:3888\n")
     [danger] = [one for one in found if one.level is Level.DANGER]
     assert danger.where.endswith("zoo.cfg:7")
-    assert "server.2=c:2888:3888 overrides server.2=b:2888:3888" in danger.what
+    assert matches(danger, "duplicate_key", "server.2=c:2888:3888", "server.2=b:2888:3888")
     assert "zoo.cfg:6" in danger.what
 
 
 def test_the_same_server_line_twice_is_a_warning(tmp_path: Path) -> None:
     found = findings(tmp_path, SERVERS + "server.02=b:2888:3888\n")
-    assert [one.level for one in found if "set twice" in one.what] == [Level.WARNING]
+    assert [one.level for one in found if one.code == "duplicate_key"] == [Level.WARNING]
 
 
 def test_two_servers_at_one_address_are_a_danger(tmp_path: Path) -> None:
     found = findings(tmp_path, SERVERS + "server.3=b:2888:3889\n")
     [danger] = [one for one in found if one.level is Level.DANGER]
-    assert danger.what == "server.2 and server.3 both use b:2888"
+    assert matches(danger, "conflicting_keys", "server.2", "server.3", "b:2888")
 
 
 @pytest.mark.parametrize("line", ["tickTime=2000 # a tick", "server.1=a:2888:3888 #first"])
 def test_a_comment_behind_a_value_that_is_none_is_told_as_such(tmp_path: Path, line: str) -> None:
     [error] = [one for one in findings(tmp_path, line + "\n") if one.level is Level.ERROR]
-    assert error.mend == _NO_COMMENT
+    assert error.code == "comment_in_value"
 
 
 def test_a_comment_behind_a_text_is_part_of_it_and_warned_of(tmp_path: Path) -> None:
@@ -257,14 +244,14 @@ def test_a_comment_behind_a_text_is_part_of_it_and_warned_of(tmp_path: Path) -> 
     config = loaded(tmp_path, lines)
     assert config.data_log_dir.name == "log # on the fast disk"
     [warning] = config.warnings
-    assert (warning.key, warning.mend) == ("dataLogDir", _NO_COMMENT)
+    assert (warning.key, warning.code) == ("dataLogDir", "comment_in_value")
 
 
 def test_the_last_duplicate_wins_whatever_its_spelling(tmp_path: Path) -> None:
     config = loaded(tmp_path, "maxCnxns=1\nzookeeper.maxCnxns=2\n")
     assert config.max_cnxns == 2
     [warning] = config.warnings
-    assert "set twice" in warning.what
+    assert warning.code == "duplicate_key"
     assert warning.where.endswith("zoo.cfg:4")
     assert "zoo.cfg:3" in warning.what
 
@@ -283,7 +270,7 @@ def test_an_empty_address_is_loopback_as_in_java(tmp_path: Path, key: str, attri
     config = loaded(tmp_path, f"{key}=\n")
     assert getattr(config, attribute) == "127.0.0.1"
     [warning] = config.warnings
-    assert re.search(r"empty.* 127\.0\.0\.1", warning.what)
+    assert matches(warning, "value_replaced", "127.0.0.1")
 
 
 @pytest.mark.parametrize(
@@ -301,7 +288,7 @@ def test_a_prefixed_line_takes_no_protection_away(tmp_path: Path, line: str) -> 
     """Apache ZooKeeper makes it the property zookeeper.zookeeper.skipACL, which it never reads."""
     config = loaded(tmp_path, f"zookeeper.{line}\n")
     [warning] = config.warnings
-    assert re.search(r"no effect .*file", warning.what)
+    assert matches(warning, "ignored_key", f"zookeeper.{line.partition('=')[0]}")
     assert dataclasses.replace(config, warnings=()) == dataclasses.replace(
         loaded(tmp_path, ""), warnings=()
     )
@@ -338,25 +325,25 @@ def test_other_spellings_of_a_key(tmp_path: Path) -> None:
 def test_a_key_of_the_java_server_is_told_once_and_ignored(tmp_path: Path, line: str) -> None:
     [finding] = findings(tmp_path, line + "\n")
     assert finding.level is Level.NOTE
-    assert "has no effect" in finding.what
+    assert finding.code == "ignored_key"
 
 
 @pytest.mark.parametrize(
     ("line", "level", "words"),
     [
-        ("forceSync=no", Level.DANGER, "can be lost if the machine loses power"),
-        ("skipACL=yes", Level.DANGER, "ACLs are not checked"),
-        ("snapshot.trust.empty=true", Level.DANGER, "hides the loss"),
-        ("forceSync=false", Level.WARNING, "it is read as yes"),
-        ("skipACL=true", Level.WARNING, "it is read as no"),
-        ("enforceQuota=yes", Level.WARNING, "it is read as false"),
-        ("dataLogDir=logs", Level.WARNING, "dataLogDir is a relative path"),
-        ("autopurge.snapRetainCount=1", Level.WARNING, "so 3 is used"),
-        ("snapCount=1", Level.WARNING, "so 2 is used"),
-        ("maxCnxns=-3", Level.WARNING, "so 0 is used"),
-        ("autopurge.purgeInterval=-1", Level.WARNING, "so 0 is used"),
-        ("minSessionTimeout=2\nmaxSessionTimeout=20", Level.WARNING, "less than two ticks"),
-        ("largeRequestThreshold=0", Level.WARNING, "so -1 is used"),
+        ("forceSync=no", Level.DANGER, "unsafe_value forceSync=no"),
+        ("skipACL=yes", Level.DANGER, "unsafe_value skipACL=yes"),
+        ("snapshot.trust.empty=true", Level.DANGER, "unsafe_value snapshot.trust.empty"),
+        ("forceSync=false", Level.WARNING, "value_replaced forceSync yes"),
+        ("skipACL=true", Level.WARNING, "value_replaced skipACL no"),
+        ("enforceQuota=yes", Level.WARNING, "value_replaced enforceQuota false"),
+        ("dataLogDir=logs", Level.WARNING, "relative_path dataLogDir"),
+        ("autopurge.snapRetainCount=1", Level.WARNING, "value_replaced '1' 3"),
+        ("snapCount=1", Level.WARNING, "value_replaced '1' 2"),
+        ("maxCnxns=-3", Level.WARNING, "value_replaced '-3' 0"),
+        ("autopurge.purgeInterval=-1", Level.WARNING, "value_replaced '-1' 0"),
+        ("minSessionTimeout=2\nmaxSessionTimeout=20", Level.WARNING, "doubtful_value maxSession"),
+        ("largeRequestThreshold=0", Level.WARNING, "value_replaced '0' -1"),
     ],
 )
 def test_doubtful_values_are_told(
@@ -365,7 +352,9 @@ def test_doubtful_values_are_told(
     monkeypatch.setattr("zkd.config.keys.PENDING", ())
     [finding] = findings(tmp_path, line + "\n")
     assert finding.level is level
-    assert words in finding.what
+    code, *facts = words.split()
+    assert finding.code == code
+    assert_facts(finding.what, *facts)
 
 
 def test_four_letter_words_by_default(tmp_path: Path) -> None:
@@ -467,8 +456,8 @@ def ensemble(folder: Path, extra: str = "", *, my_id: str | None = "1", lines: i
     return write(folder, text if ";" in extra else text + "clientPort=2181\n")
 
 
-def told(path: Path) -> str:
-    return "\n".join(str(finding) for finding in examine(path).findings)
+def reports(path: Path, code: str, *facts: object, level: Level = Level.ERROR) -> bool:
+    return any(one.level is level and matches(one, code, *facts) for one in examine(path).findings)
 
 
 def test_a_member_of_an_ensemble(tmp_path: Path) -> None:
@@ -478,20 +467,20 @@ def test_a_member_of_an_ensemble(tmp_path: Path) -> None:
     assert config.my_id == 1
     assert list(config.servers) == [1, 2, 3]
     assert config.listen_port == 2181
-    assert not any("server" in warning.what for warning in config.warnings)
+    assert not any(warning.key.startswith("server") for warning in config.warnings)
 
 
 @pytest.mark.parametrize(
     ("my_id", "fault"),
     [
-        (None, "myid does not exist"),
-        ("x\n", "'x' is not a server ID"),
-        ("", "'' is not a server ID"),
-        ("9", "there is no server.9 line"),
+        (None, "myid_missing data/myid"),
+        ("x\n", "invalid_myid 'x'"),
+        ("", "invalid_myid ''"),
+        ("9", "invalid_myid server.9"),
     ],
 )
 def test_myid_must_fit(tmp_path: Path, my_id: str | None, fault: str) -> None:
-    assert fault in told(ensemble(tmp_path, my_id=my_id))
+    assert reports(ensemble(tmp_path, my_id=my_id), *fault.split())
 
 
 def test_limits_are_required_in_an_ensemble(tmp_path: Path) -> None:
@@ -502,12 +491,11 @@ def test_limits_are_required_in_an_ensemble(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("lines", "words"),
-    [(1, "runs standalone"), (2, "stops if one of them fails"), (4, "no more failures than 3")],
+    ("lines", "code"), [(1, "single_server"), (2, "even_voters"), (4, "even_voters")]
 )
-def test_numbers_of_voters_that_warn(tmp_path: Path, lines: int, words: str) -> None:
+def test_numbers_of_voters_that_warn(tmp_path: Path, lines: int, code: str) -> None:
     config = load(ensemble(tmp_path, lines=lines))
-    assert any(words in warning.what for warning in config.warnings)
+    assert [warning.code for warning in config.warnings if warning.key == "server"] == [code]
     assert config.distributed == (lines > 1)
 
 
@@ -523,8 +511,7 @@ def test_the_client_port_of_the_servers_own_line(tmp_path: Path) -> None:
 
 def test_two_different_client_ports_are_refused(tmp_path: Path) -> None:
     extra = "clientPort=2181\nserver.4=zoo4:1:2;2184\n"
-    words = told(ensemble(tmp_path, extra, my_id="4"))
-    assert "clientPort is *:2181, but server.4 specifies" in words
+    assert reports(ensemble(tmp_path, extra, my_id="4"), "conflicting_keys", "*:2181", "server.4")
 
 
 def test_several_addresses(tmp_path: Path) -> None:
@@ -555,14 +542,14 @@ def test_a_dynamic_file_and_its_version(tmp_path: Path) -> None:
 
 def test_a_dynamic_file_excludes_server_lines_beside_it(tmp_path: Path) -> None:
     dynamic = write(tmp_path, "server.1=a:1:2;2181\ntickTime=5\n", "zoo.cfg.dynamic")
-    words = told(ensemble(tmp_path, f"dynamicConfigFile={dynamic}\n"))
-    assert re.search(r"error: .*server\.1 .*dynamicConfigFile", words)
-    assert re.search(r"error: .*tickTime .*not allowed", words)
+    path = ensemble(tmp_path, f"dynamicConfigFile={dynamic}\n")
+    assert reports(path, "misplaced_key", "server.1", "dynamicConfigFile")
+    assert reports(path, "misplaced_key", "tickTime")
 
 
 @pytest.mark.parametrize(
     ("line", "fault"),
-    [("dynamicConfigFile=/nowhere", "cannot be read"), ("server.1=a", "does not have the form")],
+    [("dynamicConfigFile=/nowhere", "not_found /nowhere"), ("server.1=a", "invalid_value 'a'")],
 )
 def test_what_only_follows_from_another_fault_is_not_told(
     tmp_path: Path, line: str, fault: str
@@ -570,14 +557,14 @@ def test_what_only_follows_from_another_fault_is_not_told(
     """A member without clientPort has its port in its own line, which could not be read."""
     text = f"dataDir={tmp_path}\ninitLimit=5\nsyncLimit=2\nstandaloneEnabled=false\n{line}\n"
     [found] = faults(tmp_path, text)
-    assert fault in found
+    assert matches(found, *fault.split())
 
 
 def test_ids_end_at_254_with_ttl_nodes(tmp_path: Path) -> None:
     extra = "server.255=d:1:2\n"
     assert load(ensemble(tmp_path, extra, my_id="255")).my_id == 255
     extra += "extendedTypesEnabled=true\n"
-    assert "server ID 255 is greater than 254" in told(ensemble(tmp_path, extra, my_id="255"))
+    assert reports(ensemble(tmp_path, extra, my_id="255"), "invalid_myid", 255, 254)
 
 
 def test_relative_paths_in_a_folder_that_was_removed(
@@ -588,7 +575,7 @@ def test_relative_paths_in_a_folder_that_was_removed(
     tmp_path.rmdir()
     try:
         assert load(None, {"dataDir": "/data"}).data_dir == Path("/data")
-        with pytest.raises(OperatorError, match="the working directory") as refused:
+        with raises("not_found") as refused:
             load(None)
         assert refused.value.where == "zkd-data"
     finally:
@@ -636,10 +623,10 @@ def test_a_value_counts_as_what_apache_zookeeper_takes_it_for(
 def test_a_value_that_is_replaced_warns_and_does_not_reach_plugins(tmp_path: Path) -> None:
     lines = "snapshot.compression.method=none\nflushDelay=-1\nsnapCount=abc\n"
     config = loaded(tmp_path, lines)
-    method, delay, count = (warning.what for warning in config.warnings)
-    assert re.match(r"snapshot.compression.method: 'none' .*empty.*gz, snappy.* default", method)
-    assert re.match(r"flushDelay: '-1' .*least 0.* 0 ", delay)
-    assert re.match(r"snapCount: 'abc' .*integer.* default", count)
+    method, delay, count = config.warnings
+    assert matches(method, "value_replaced", "snapshot.compression.method", "'none'", "gz, snappy")
+    assert matches(delay, "value_replaced", "flushDelay", "'-1'", 0)
+    assert matches(count, "value_replaced", "snapCount", "'abc'")
     assert "snapshot.compression.method" not in config.raw
     assert config.raw["flushDelay"] == "0"
 
@@ -660,22 +647,20 @@ def test_a_fault_matters_only_if_something_reads_the_key(
     tmp_path: Path, line: str, needed: str
 ) -> None:
     [warning] = loaded(tmp_path, line + "\n").warnings
-    assert NO_EFFECT in warning.what
+    assert warning.code == "ignored_key"
     assert faults(tmp_path, f"{BASE}{line}\n{needed}\n")
 
 
 def test_the_numbers_of_an_ensemble_matter_in_an_ensemble(tmp_path: Path) -> None:
     lines = "cnxTimeout=-1\nleader.maxConcurrentSnapSyncs=0\n"
     assert loaded(tmp_path, lines).cnx_timeout == 5000
-    found = told(ensemble(tmp_path, lines))
-    assert "error: " in found
-    assert re.search(r"leader\.maxConcurrentSnapSyncs: '0' .*least 1", found)
+    assert reports(ensemble(tmp_path, lines), "invalid_value", "maxConcurrentSnapSyncs", "'0'", 1)
 
 
 def test_a_provider_that_apache_zookeeper_lacks_has_no_effect(tmp_path: Path) -> None:
     """It starts without the provider, with a message in its log."""
     config = loaded(tmp_path, "authProvider.1=org.apache.zookeeper.server.auth.Nope\n")
-    assert re.match(r"authProvider\.1: .*Nope.* no effect", config.warnings[0].what)
+    assert matches(config.warnings[0], "ignored_key", "authProvider.1", "Nope")
     assert "authProvider.1" not in config.raw
 
 
@@ -683,25 +668,25 @@ def test_a_server_may_have_the_id_0_with_ttl_nodes(tmp_path: Path) -> None:
     extra = "server.0=d:1:2\nserver.4=e:1:2\nextendedTypesEnabled=true\n"
     config = load(ensemble(tmp_path, extra, my_id="0"))
     assert config.my_id == 0
-    assert any(re.search(r"ID 0 .*collide", warning.what) for warning in config.warnings)
+    assert [one.code for one in config.warnings if one.key == "myid"] == ["doubtful_value"]
 
 
 def test_a_port_for_tls_in_a_server_line_warns_of_older_members(tmp_path: Path) -> None:
-    found = told(ensemble(tmp_path, "server.4=d:1:2;2181;2281\nserver.5=e:1:2;2181\n"))
-    assert re.search(r"server\.4: .*3\.10 .*TLS port", found)
+    path = ensemble(tmp_path, "server.4=d:1:2;2181;2281\nserver.5=e:1:2;2181\n")
+    assert reports(path, "doubtful_value", "server.4", "3.10", level=Level.WARNING)
 
 
 def test_a_check_of_revocation_that_zkd_does_not_make_is_a_warning(tmp_path: Path) -> None:
     [finding] = findings(tmp_path, "ssl.ocsp=true\n")
     assert finding.level is Level.WARNING
-    assert re.search(r"ssl\.ocsp.* crl\b", finding.what)
+    assert matches(finding, "ignored_key", "ssl.ocsp", "crl")
     [finding] = findings(tmp_path, "ssl.ocsp=false\n")
     assert finding.level is Level.NOTE
 
 
 def test_a_relative_directory_on_the_command_line_is_no_warning(tmp_path: Path) -> None:
     assert load(write(tmp_path, BASE), {"dataDir": "here"}).warnings == ()
-    assert "relative" in load(write(tmp_path, "dataDir=here\nclientPort=1")).warnings[0].what
+    assert load(write(tmp_path, "dataDir=here\nclientPort=1")).warnings[0].code == "relative_path"
 
 
 @pytest.mark.parametrize(("given", "used"), [(1023, 1023), (100, 100), (64, 64), (63, 0xFFFFF)])

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import parse_membership
 
@@ -55,47 +56,47 @@ def test_an_ensemble_of_one_needs_a_setting():
     ]
     with pytest.raises(ValueError, match="standaloneEnabled=false"):
         after(leaving="2,3")
-    with pytest.raises(ValueError, match="0 participants would remain"):
+    with raises(ValueError, 0, 1):
         after(leaving="1,2,3", standalone=False)
 
 
 @pytest.mark.parametrize(
     ("request_", "mistake"),
     [
-        ({"joining": "some thing"}, "'some thing' does not have the form server.N="),
-        ({"joining": "-4=d:1:2;3"}, "does not have the form server.N="),
-        ({"joining": "server.x=d:1:2;3"}, "does not have the form server.N="),
-        ({"joining": "server.4=d:2888:3888"}, "server.4 has no client port"),
-        ({"joining": "server.4=d:2888:3888:observr;2181"}, "'observr' is neither"),
-        ({"joining": "server.4=d:2888:2888;2181"}, "both 2888"),
-        ({"joining": "server.4=A:1:3888;2181"}, "server.4 and server.1 both use a:3888"),
-        ({"leaving": "server.3"}, "'server.3' is not the ID"),
-        ({"members": "server.1=a:1:2,clientPort=2181"}, "'clientPort' is not a server, group"),
-        ({"members": ""}, "0 participants"),
-        ({"leaving": "1", "present": GROUPS}, "groups or weights"),
-        ({"members": "server.1=a:1:2,server.2=b:1:2,group.1=1"}, "server 2 is not in any group"),
-        ({"members": f"{TWO},group.1=1:2:4"}, "server 4 in group 1 is not a participant"),
-        ({"members": f"{TWO},server.3=c:1:2:observer,group.1=1:2:3"}, "3 in group 1 is not a part"),
-        ({"members": f"{TWO},group.1=1:2,weight.1={2**63}"}, "too large"),
-        ({"members": f"{TWO},group.{2**63}=1:2"}, "too large"),
-        ({"members": f"{TWO},server.{2**63}=c:1:2"}, "too large"),
-        ({"members": f"{TWO},server.3=c\\n:1:2"}, "neither a host name nor an address"),
-        ({"joining": f"server.{2**63}=d:1:2;3"}, "does not have the form server.N="),
-        ({"joining": "server.4=d:1:2|e:1:2:observer;3"}, "require multiAddress.enabled=true"),
-        ({"joining": "4=d:1:2|e:1:2;3,4=d:1:2;3"}, "require multiAddress.enabled=true"),
-        ({"joining": "server.4=d:1:2;3;4"}, "TLS port"),
-        ({"joining": "server.4=d:1:2;2"}, "port 2 twice"),
-        ({"joining": "server.4=d\ne:1:2;3"}, "neither a host name nor an address"),
-        ({"joining": "server.4=d\\u:1:2;3"}, "neither a host name nor an address"),
-        ({"joining": "server.4=d#served:1:2;3"}, "neither a host name nor an address"),
-        ({"joining": f"server.4=d:1:2;{'d' * 64}:3"}, "neither a host name nor an address"),
-        ({"joining": "4=[fd00::1]:1:2;3,5=[fd00:0::1]:2:4;3"}, "both use fd00::1:2"),
-        ({"joining": ",".join(f"{n}=h{n}:1:2;3" for n in range(2000))}, "the limit is 60000"),
-        ({"leaving": "7," * 40_000}, "the limit is 60000"),
+        ({"joining": "some thing"}, ["'some thing'", "server.N="]),
+        ({"joining": "-4=d:1:2;3"}, ["-4=d", "server.N="]),
+        ({"joining": "server.x=d:1:2;3"}, ["server.x=d", "server.N="]),
+        ({"joining": "server.4=d:2888:3888"}, ["server.4", ";PORT"]),
+        ({"joining": "server.4=d:2888:3888:observr;2181"}, ["'observr'"]),
+        ({"joining": "server.4=d:2888:2888;2181"}, [2888]),
+        ({"joining": "server.4=A:1:3888;2181"}, ["server.4", "server.1", "a:3888"]),
+        ({"leaving": "server.3"}, ["'server.3'"]),
+        ({"members": "server.1=a:1:2,clientPort=2181"}, ["'clientPort'"]),
+        ({"members": ""}, [0, 2]),
+        ({"leaving": "1", "present": GROUPS}, ["group", "weight"]),
+        ({"members": "server.1=a:1:2,server.2=b:1:2,group.1=1"}, ["server 2", "group"]),
+        ({"members": f"{TWO},group.1=1:2:4"}, ["server 4", "group 1"]),
+        ({"members": f"{TWO},server.3=c:1:2:observer,group.1=1:2:3"}, ["server 3", "group 1"]),
+        ({"members": f"{TWO},group.1=1:2,weight.1={2**63}"}, [2**63 + 1]),
+        ({"members": f"{TWO},group.{2**63}=1:2"}, [2**63]),
+        ({"members": f"{TWO},server.{2**63}=c:1:2"}, [2**63]),
+        ({"members": f"{TWO},server.3=c\\n:1:2"}, ["server.3", "'c\n'"]),
+        ({"joining": f"server.{2**63}=d:1:2;3"}, [2**63, "server.N="]),
+        ({"joining": "server.4=d:1:2|e:1:2:observer;3"}, ["multiAddress.enabled=true"]),
+        ({"joining": "4=d:1:2|e:1:2;3,4=d:1:2;3"}, ["multiAddress.enabled=true"]),
+        ({"joining": "server.4=d:1:2;3;4"}, ["server.4", "secureClientPort"]),
+        ({"joining": "server.4=d:1:2;2"}, ["server.4", "port 2"]),
+        ({"joining": "server.4=d\ne:1:2;3"}, ["server.4", "'d\ne'"]),
+        ({"joining": "server.4=d\\u:1:2;3"}, ["server.4", "'d\\u'"]),
+        ({"joining": "server.4=d#served:1:2;3"}, ["server.4", "'d#served'"]),
+        ({"joining": f"server.4=d:1:2;{'d' * 64}:3"}, ["server.4", f"'{'d' * 64}'"]),
+        ({"joining": "4=[fd00::1]:1:2;3,5=[fd00:0::1]:2:4;3"}, ["server.5", "fd00::1:2"]),
+        ({"joining": ",".join(f"{n}=h{n}:1:2;3" for n in range(2000))}, [60000]),
+        ({"leaving": "7," * 40_000}, [60000]),
     ],
 )
 def test_a_mistake_is_named(request_, mistake):
-    with pytest.raises(ValueError, match=mistake):
+    with raises(ValueError, *mistake):
         after(**request_)
 
 

@@ -1,10 +1,12 @@
 """What a member remembers of its ensemble survives a restart, and damage has a clear message."""
 
+import errno
+import os
 from dataclasses import replace
 
 import pytest
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.config import remembered
 from zkd.config.remembered import Remembered
 from zkd.config.servers import parse_membership
@@ -32,10 +34,10 @@ def test_a_new_member_remembers_nothing(tmp_path):
 )
 def test_a_damaged_file_is_named_with_the_way_out(tmp_path, text):
     (tmp_path / "members.json").write_text(text)
-    with pytest.raises(OperatorError, match="is damaged") as raised:
+    with raises("file_damaged") as raised:
         remembered.read(tmp_path)
     assert raised.value.where == str(tmp_path / "members.json")
-    assert "remove the file" in raised.value.mend
+    assert "zoo.cfg" in raised.value.mend
 
 
 def test_a_member_begins_with_what_the_ensemble_has_agreed_on():
@@ -53,6 +55,6 @@ def test_edited_files_and_later_ones_count_more_than_what_is_remembered():
 
 def test_a_folder_that_cannot_be_written_is_named(tmp_path):
     (tmp_path / ".members.json.new").mkdir()  # stands for any failure to write
-    with pytest.raises(OperatorError, match="cannot be written: Is a directory") as raised:
+    with raises("system_error", os.strerror(errno.EISDIR)) as raised:
         remembered.write(tmp_path, Remembered(NEW, FILES))
     assert raised.value.where == str(tmp_path / "members.json")

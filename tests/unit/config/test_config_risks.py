@@ -217,13 +217,14 @@ def test_the_command_prints_the_grade_and_what_mends_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "shown"),
     [
-        ("mntr,conf,ruok", "list settings: conf"),
-        ("cons,envi", "list clients and settings: cons, envi"),
-        ("srst", "change the server's state: srst"),
-        ("wchp,crst", "list paths and change the server's state: crst, wchp"),
+        ("mntr,conf,ruok", "conf settings"),
+        ("cons,envi", "cons envi clients settings"),
+        ("srst", "srst state"),
+        ("wchp,crst", "crst wchp paths state"),
     ],
 )
 def test_a_risk_names_only_what_the_allowed_words_show(tmp_path, words, shown):
     config = read(tmp_path, f"clientPort=1\n4lw.commands.whitelist={words}")
-    found = [risk.what for risk in risks.risks(config) if risk.key == "4lw.commands.whitelist"]
-    assert found == [f"any client can {shown}"]
+    [found] = [risk.what for risk in risks.risks(config) if risk.key == "4lw.commands.whitelist"]
+    possible = [*words.split(","), "clients", "settings", "paths", "state"]
+    assert {word for word in possible if word in found} == set(shown.split())

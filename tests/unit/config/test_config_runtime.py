@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.base.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_enough
-from zkd.base.errors import OperatorError
 from zkd.config import holder
 from zkd.config.runtime import (
     InUse,
@@ -126,7 +126,7 @@ def test_the_first_folder_that_takes_sockets_is_used(
     monkeypatch.setattr("zkd.config.runtime.listen", bind)
     assert make_runtime_dir([tmp_path / "fat", tmp_path / "run"], DATA) == tmp_path / "run"
     assert [path.name for path in tmp_path.iterdir()] == ["run"]
-    with pytest.raises(OperatorError, match=r"fat: .*Unix socket"):
+    with raises("no_unix_socket", "fat"):
         make_runtime_dir([tmp_path / "fat"], DATA)
 
 
@@ -160,13 +160,13 @@ def test_it_is_made_private_and_stays_so(tmp_path: Path) -> None:
 def test_somebody_elses_is_refused(tmp_path: Path) -> None:
     link = tmp_path / "link"
     link.symlink_to(tmp_path)
-    with pytest.raises(OperatorError, match="another user"):
+    with raises("wrong_owner", link):
         prepare_runtime_dir(link)
     file = tmp_path / "file"
     file.write_text("")
-    with pytest.raises(OperatorError, match="another user"):
+    with raises("wrong_owner", file):
         prepare_runtime_dir(file)
-    with pytest.raises(OperatorError, match="cannot be created"):
+    with raises("system_error", file):
         prepare_runtime_dir(file / "below")
 
 

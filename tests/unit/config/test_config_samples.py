@@ -193,7 +193,7 @@ def test_the_file_of_the_chart(tmp_path: Path) -> None:
     assert config.metrics_provider == "prometheus"
     assert config.metrics_http_port == 9141
     assert config.max_session_timeout == 40_000
-    assert any("set twice" in warning.what for warning in config.warnings)
+    assert any(warning.code == "duplicate_key" for warning in config.warnings)
 
 
 def test_the_file_of_an_analytics_database(tmp_path: Path) -> None:
@@ -209,7 +209,7 @@ def test_the_file_with_tls_and_sasl(tmp_path: Path) -> None:
     config = read(tmp_path, TLS)
     assert config.secure_listen_port == 2281
     assert set(config.auth_providers) == {"x509", "1"}
-    unknown = {warning.key for warning in config.warnings if "unknown key" in warning.what}
+    unknown = {warning.key for warning in config.warnings if warning.code == "unknown_key"}
     assert unknown == {"requireClientAuthScheme", "jaasLoginRenew"}
 
 

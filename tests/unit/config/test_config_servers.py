@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
+from tests.harness.errors import assert_facts, raises
 from zkd.config.servers import (
     Endpoint,
     Membership,
@@ -59,33 +58,34 @@ def test_a_server_line_is_read(text: str, line: ServerLine) -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("", "form"),
-        ("a", "form"),
-        ("a:2888", "form"),
-        ("a:2888:3888:participant:x", "form"),
-        (":2888:3888", "form"),
-        ("a:x:3888", "not a valid port"),
-        ("a:2888:70000", "not a valid port"),
-        ("a:2888:2888", "both"),
-        ("a:2888:3888:leader", "neither"),
-        ("a:2888:3888;2181;2281;9", "form"),
-        ("a:2888:3888;b:c:d", "neither port"),
-        ("[::1:2888:3888", "no closing ]"),
-        ("[::1]2888:3888", "does not start with a colon"),
-        ("[::1]:", "no port"),
-        ("a:2888:3888:observer|b:1:2:participant", "different roles"),
+        ("", "'' host:"),
+        ("a", "'a' host:"),
+        ("a:2888", "'a:2888' host:"),
+        ("a:2888:3888:participant:x", ":x' host:"),
+        (":2888:3888", "':2888:3888' host:"),
+        ("a:x:3888", "'x'"),
+        ("a:2888:70000", "'70000'"),
+        ("a:2888:2888", "2888"),
+        ("a:2888:3888:leader", "'leader' participant observer"),
+        ("a:2888:3888;2181;2281;9", ";9' host:"),
+        ("a:2888:3888;b:c:d", "'b:c:d'"),
+        ("[::1:2888:3888", "'[::1:2888:3888' ]"),
+        ("[::1]2888:3888", "'[::1]2888:3888' colon"),
+        ("[::1]:", "'[::1]:' port"),
+        ("a:2888:3888:observer|b:1:2:participant", "role"),
     ],
 )
 def test_a_server_line_that_is_none_is_refused(text: str, reason: str) -> None:
-    with pytest.raises(ValueError, match=reason):
+    with raises(ValueError, *reason.split()):
         parse_server(1, text)
 
 
 def test_several_addresses_need_the_switch() -> None:
     membership = Membership({1: parse_server(1, "a:2888:3888|b:2889:3889")})
     assert list(faults(membership, standalone_enabled=False, multi_address=True)) == []
-    [fault] = faults(membership, standalone_enabled=False, multi_address=False)
-    assert re.match(r"server\.1: .*multiAddress\.enabled=true", fault)
+    [(key, fault)] = faults(membership, standalone_enabled=False, multi_address=False)
+    assert key == "server.1"
+    assert_facts(fault, key, "multiAddress.enabled=true")
 
 
 @pytest.mark.parametrize(
@@ -123,24 +123,21 @@ def member(sid: int, role: str = "participant") -> ServerLine:
 @pytest.mark.parametrize(
     ("membership", "standalone_enabled", "fault"),
     [
-        (Membership(), False, "requires a server line for at least one"),
-        (Membership({1: member(1, "observer")}), True, "no participants"),
-        (Membership({1: member(1), 2: member(2, "observer")}), True, "only one participant"),
-        (Membership({1: member(1)}, {1: (1,), 2: (1,)}), True, "in group 1 and in group 2"),
-        (Membership({1: member(1), 2: member(2)}, {1: (1,)}), True, "server 2 is not in any group"),
-        (Membership({1: member(1)}, {}, {1: 2}), True, "server 1 is not in any group"),
-        (
-            Membership({1: member(1)}, {1: (1, 4)}),
-            False,
-            "server 4 in group 1 is not a participant",
-        ),
+        (Membership(), False, ["standaloneEnabled=false", "participant"]),
+        (Membership({1: member(1, "observer")}), True, ["observer", "participant"]),
+        (Membership({1: member(1), 2: member(2, "observer")}), True, ["standaloneEnabled=false"]),
+        (Membership({1: member(1)}, {1: (1,), 2: (1,)}), True, ["server 1", "group 1", "group 2"]),
+        (Membership({1: member(1), 2: member(2)}, {1: (1,)}), True, ["server 2", "group"]),
+        (Membership({1: member(1)}, {}, {1: 2}), True, ["server 1", "group"]),
+        (Membership({1: member(1)}, {1: (1, 4)}), False, ["server 4", "group 1"]),
     ],
 )
 def test_unusable_memberships_are_named(
-    membership: Membership, standalone_enabled: bool, fault: str
+    membership: Membership, standalone_enabled: bool, fault: list[str]
 ) -> None:
-    found = list(faults(membership, standalone_enabled=standalone_enabled))
-    assert any(fault in one for one in found), found
+    [(key, text)] = faults(membership, standalone_enabled=standalone_enabled)
+    assert key == "server"
+    assert_facts(text, *fault)
 
 
 def test_the_text_of_a_membership_is_that_of_zookeeper_config() -> None:
@@ -187,14 +184,14 @@ def test_the_text_of_a_configuration_is_read_back() -> None:
         ("tickTime=2000", "tickTime"),
         ("server.x=a:1:2", "server.x"),
         ("server=a:1:2", "server"),
-        ("group.1=1:x", "list of server IDs"),
-        ("weight.1=-1", "not a valid weight"),
-        ("weight.1=a", "not a valid weight"),
+        ("group.1=1:x", "'1:x'"),
+        ("weight.1=-1", "'-1'"),
+        ("weight.1=a", "'a'"),
         ("a=\\u00", "line 1"),
-        ("version=xyz", "hexadecimal"),
-        ("version=-1", "hexadecimal"),
-        ("version=", "hexadecimal"),
-        ("server.1=a:1", "form"),
+        ("version=xyz", "'xyz'"),
+        ("version=-1", "'-1'"),
+        ("version=", "''"),
+        ("server.1=a:1", "'a:1'"),
         ("server.1=\\uzzzz", "line 1"),
     ],
 )

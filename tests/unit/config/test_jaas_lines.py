@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.base.sasl.digest import CLIENTS, keys
@@ -47,7 +48,7 @@ def test_a_property_is_expanded_and_stays_secret(tmp_path: Path, name: str, sour
 
 def test_a_line_that_the_file_does_not_use_stays_unknown(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_ann="x${part}"', "other=1\n", {})
-    assert [one.what for one in found.warnings] == ["unknown key other"]
+    assert [(one.code, one.key) for one in found.warnings] == [("unknown_key", "other")]
     with pytest.raises(OperatorError, match=r"property .*user_ann") as refused:
         SaslLogins(found.raw, "clients", "Server")
     assert refused.value.where.endswith("jaas:2")
@@ -62,7 +63,7 @@ def test_javas_forms_of_the_path(tmp_path: Path, form: str) -> None:
 
 def test_a_slash_does_not_cut_a_password_that_java_refuses(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_bob=7/Xy9+long\n user_ann="a"', "", {})
-    with pytest.raises(OperatorError, match="contain a slash"):
+    with raises("invalid_jaas", "slash"):
         SaslLogins(found.raw, "clients", "Server")
 
 

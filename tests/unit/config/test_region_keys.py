@@ -6,8 +6,8 @@ import re
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.config import load
-from zkd.config.findings import ConfigError
 
 
 def loaded(tmp_path, *lines: str):
@@ -25,18 +25,16 @@ def test_a_server_has_the_region_that_lists_it(tmp_path) -> None:
 @pytest.mark.parametrize(
     ("lines", "said"),
     [
-        (["region.a=1,2", "region.b=2,3"], "region.b: server 2 is also in region.a"),
-        (["region.east=1", "region.East=2"], "differ only in letter case"),
-        (["region.a.b=1"], "'a.b' is not a valid region name"),
-        (["region.4=east"], "region.4: not a list of server IDs"),
-        (["region.a=4:5:6"], "region.a: not a list of server IDs"),
+        (["region.a=1,2", "region.b=2,3"], "conflicting_keys region.b 2 region.a"),
+        (["region.east=1", "region.East=2"], "conflicting_keys region.East region.east"),
+        (["region.a.b=1"], "invalid_value 'a.b'"),
+        (["region.4=east"], "invalid_value region.4"),
+        (["region.a=4:5:6"], "invalid_value region.a"),
     ],
 )
 def test_a_wrong_line_is_named(tmp_path, lines: list[str], said: str) -> None:
-    with pytest.raises(ConfigError) as raised:
+    with raises(*said.split(), f"zoo.cfg:{2 + len(lines)}"):
         loaded(tmp_path, *lines)
-    assert said in str(raised.value)
-    assert f"zoo.cfg:{2 + len(lines)}" in str(raised.value)
 
 
 def warnings(config) -> list[str]:

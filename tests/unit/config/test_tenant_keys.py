@@ -6,6 +6,7 @@ import pickle
 
 import pytest
 
+from tests.harness.errors import matches
 from zkd.config import differences, load
 from zkd.config.findings import ConfigError
 from zkd.tree.tenants import Tenant, TenantIdentities
@@ -36,30 +37,30 @@ def test_all_keys_of_a_tenant() -> None:
 @pytest.mark.parametrize(
     ("lines", "message"),
     [
-        (["a.path=/a"], "tenant.a.path is not a tenant key"),
-        (["paths=/a"], "tenant.paths is not a tenant key"),
-        (["a.b.paths=/a"], "'a.b' is not a valid tenant name"),
-        (["a.paths=a"], "'a' is not a valid znode path"),
-        (["a.paths=/a/"], "'/a/' is not a valid znode path"),
-        (["a.paths=/"], "cannot belong to a tenant"),
-        (["a.paths=/zookeeper/quota"], "cannot belong to a tenant"),
-        (["a.paths=/a", "a.requests=many"], "tenant.a.requests: 'many' is not an integer"),
-        (["a.paths=/a", "a.bytes=-1"], "'-1' is negative"),
-        (["a.identities=alice"], "'alice' is not SCHEME:ID"),
-        (["a.identities=sasl:alice,bob"], "each identity needs its own scheme"),
-        (["a.identities=world:anyone"], "does not identify a client"),
-        (["a.identities=ip:10.1.2.3/8"], "has host bits set"),
-        (["a.requests=5"], "the tenant a has no paths and no identities"),
-        (["a.identities=sasl:a", "a.znodes=5"], "tenant.a.znodes requires tenant.a.paths"),
-        (["a.paths=/a,/a-b", "b.paths=/a/b"], "tenant.b.paths: /a/b is part of /a in tenant.a"),
-        (["a.identities=sasl:x", "b.identities=sasl:x"], "sasl:x is also in tenant.a.identities"),
+        (["a.path=/a"], "tenant.a.path tenant.NAME."),
+        (["paths=/a"], "tenant.paths tenant.NAME."),
+        (["a.b.paths=/a"], "'a.b' 64"),
+        (["a.paths=a"], "tenant.a.paths 'a'"),
+        (["a.paths=/a/"], "tenant.a.paths '/a/'"),
+        (["a.paths=/"], "tenant.a.paths /"),
+        (["a.paths=/zookeeper/quota"], "tenant.a.paths /zookeeper/quota"),
+        (["a.paths=/a", "a.requests=many"], "tenant.a.requests 'many'"),
+        (["a.paths=/a", "a.bytes=-1"], "tenant.a.bytes '-1'"),
+        (["a.identities=alice"], "'alice' SCHEME:ID"),
+        (["a.identities=sasl:alice,bob"], "'sasl:alice,bob'"),
+        (["a.identities=world:anyone"], "tenant.a.identities world"),
+        (["a.identities=ip:10.1.2.3/8"], "10.1.2.3/8"),
+        (["a.requests=5"], "tenant.a.paths tenant.a.identities"),
+        (["a.identities=sasl:a", "a.znodes=5"], "tenant.a.znodes tenant.a.paths"),
+        (["a.paths=/a,/a-b", "b.paths=/a/b"], "tenant.b.paths /a/b tenant.a"),
+        (["a.identities=sasl:x", "b.identities=sasl:x"], "sasl:x tenant.a.identities"),
     ],
 )
 def test_a_fault_names_its_key(lines: list[str], message: str) -> None:
     with pytest.raises(ConfigError) as raised:
         tenants(*lines)
     (finding,) = raised.value.findings
-    assert message in finding.what
+    assert matches(finding, "invalid_value", *message.split())
     assert finding.mend
     assert finding.where
 
@@ -99,12 +100,12 @@ def test_the_tenant_of_a_client(identities: list[tuple[str, str]], name: str | N
 @pytest.mark.parametrize(
     ("key", "value", "said"),
     [
-        ("tenant.a.paths", "/b/*", "not as a pattern"),
-        ("tenant.a.paths", "/b /c", "separate paths with commas"),
-        ("tenant.a.paths", "/b;/c", "separate paths with commas"),
-        ("tenant.a.identities", "digest:batch", "matches any password"),
-        ("TENANT.A.PATHS", "/b", "did you mean tenant.a.paths?"),
-        ("Tenant.Shop.paths", "/b", "did you mean tenant.Shop.paths?"),
+        ("tenant.a.paths", "/b/*", "doubtful_value '/b/*' pattern"),
+        ("tenant.a.paths", "/b /c", "doubtful_value '/b comma"),
+        ("tenant.a.paths", "/b;/c", "doubtful_value '/b;/c' comma"),
+        ("tenant.a.identities", "digest:batch", "doubtful_value digest:batch:HASH"),
+        ("TENANT.A.PATHS", "/b", "unknown_key tenant.a.paths"),
+        ("Tenant.Shop.paths", "/b", "unknown_key tenant.Shop.paths"),
     ],
 )
 def test_a_doubtful_key_gets_a_warning(tmp_path, key: str, value: str, said: str) -> None:
@@ -113,4 +114,4 @@ def test_a_doubtful_key_gets_a_warning(tmp_path, key: str, value: str, said: str
         f"dataDir=/d\nclientPort=2181\ntenant.b.identities=digest:b:hash\n{key}={value}\n"
     )
     (warning,) = (one for one in load(file).warnings if one.key.lower().startswith("tenant"))
-    assert said in str(warning)
+    assert matches(warning, *said.split())

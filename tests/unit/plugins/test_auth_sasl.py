@@ -13,7 +13,7 @@ import pytest
 
 import zkd_auth_ensemble
 import zkd_auth_sasl
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.sasl import users
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
 from zkd.plugins.api import SUPER, AuthExchange, AuthFailed, AuthProvider, Disconnect, Origin
@@ -82,7 +82,7 @@ def test_whom_an_acl_means(configured: dict[str, str]) -> None:
 
 
 def test_wrong_rules_stop_the_start(configured: dict[str, str]) -> None:
-    with pytest.raises(OperatorError, match="invalid rule"):
+    with raises("invalid_value", "RULE:"):
         provider(configured | {"security.auth_to_local": "RULE:x"})
 
 

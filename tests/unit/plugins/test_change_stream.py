@@ -13,6 +13,7 @@ import pytest
 from plugins.test_snapshot_zkd import Source, stat
 
 import zkd_change_stream as plugin
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import Change, Commit, PageRequest, SnapshotNode
 from zkd.tree import acl as acls
@@ -239,7 +240,7 @@ def test_it_waits_for_a_tree_that_is_not_made_yet(
 
 def test_a_request_that_makes_no_sense_is_refused(stream: ChangeStream) -> None:
     for query in ({"path": "a"}, {"path": "/a/"}, {"after": "yesterday"}, {"after": f"{1 << 63}"}):
-        with pytest.raises(ValueError, match="is no"):
+        with raises(ValueError, *query.values()):
             told(stream, 1, **query)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.errors import matches
 from zkd.config import load
 from zkd.plugins.api import SUPER, AuthProvider, Login, Origin
 from zkd.plugins.auth import AuthRegistry
@@ -45,29 +46,45 @@ def found(settings):
 @pytest.mark.parametrize(
     ("settings", "key", "said"),
     [
-        (ONLY_SASL, "sessionRequireClientSASLAuth", "enforce.auth.schemes=sasl,ldap"),
-        (f"{ONLY_SASL} {ENFORCED}=sasl,ldap", "sessionRequireClientSASLAuth", "overrides"),
-        (f"{ENFORCED}=digest", "enforce.auth.schemes", "enforce.auth.schemes=digest,ldap"),
-        ("enforce.auth.schemes=ldap", "enforce.auth.schemes", "no effect"),
-        (f"{TLS}=need {ENFORCED}=ldap", "ssl.clientAuth", "shares the certificate"),
-        (f"{ROLES} role.admin=ldap:@a,lpad:@b", "role.admin", "scheme of entry 2"),
-        (f"{ROLES} role.monitor=sasl:a", "role.monitor", "sasl.users"),
-        (f"{ROLES} {TLS}=want role.backup=x509:CN=a", "role.backup", "admin.needClientAuth"),
-        (f"{TENANT}=oidc:@a", "tenant.a.identities", "nobody can log in"),
-        (f"{TLS}=none {HTTPS} {TENANT}=x509:CN=a", "tenant.a.identities", "ssl.clientAuth"),
-        ("acl.default.a.path=/a acl.default.a.acl=oidc:a:r", "acl.default.a.acl", "nobody can"),
-        ("superUser=ann", "superUser", "sasl.users"),
-        ("superUser.b=digest:ann", "superUser.b", "superDigest"),
-        ("superUser.b=oidc:@admins", "superUser.b", "its plugin"),
-        ("role.monitor=ldap:@ops", "roles.required", "without a role"),
-        ("admin.reading.auth=true", "roles.required", "without a role"),
-        ("4lw.operators=ops", "4lw.operators", "no effect"),
+        (
+            ONLY_SASL,
+            "sessionRequireClientSASLAuth",
+            "conflicting_keys enforce.auth.schemes=sasl,ldap",
+        ),
+        (f"{ONLY_SASL} {ENFORCED}=sasl,ldap", "sessionRequireClientSASLAuth", "conflicting_keys"),
+        (f"{ENFORCED}=digest", "enforce.auth.schemes", "conflicting_keys schemes=digest,ldap"),
+        ("enforce.auth.schemes=ldap", "enforce.auth.schemes", "ignored_key enforce.auth.enabled"),
+        (f"{TLS}=need {ENFORCED}=ldap", "ssl.clientAuth", "doubtful_value ldap clientAuth=want"),
+        (f"{ROLES} role.admin=ldap:@a,lpad:@b", "role.admin", "unusable_scheme 2"),
+        (f"{ROLES} role.monitor=sasl:a", "role.monitor", "unusable_scheme sasl.users"),
+        (
+            f"{ROLES} {TLS}=want role.backup=x509:CN=a",
+            "role.backup",
+            "unusable_scheme admin.needClientAuth",
+        ),
+        (f"{TENANT}=oidc:@a", "tenant.a.identities", "unusable_scheme"),
+        (
+            f"{TLS}=none {HTTPS} {TENANT}=x509:CN=a",
+            "tenant.a.identities",
+            "unusable_scheme ssl.clientAuth",
+        ),
+        (
+            "acl.default.a.path=/a acl.default.a.acl=oidc:a:r",
+            "acl.default.a.acl",
+            "unusable_scheme",
+        ),
+        ("superUser=ann", "superUser", "unusable_scheme sasl.users"),
+        ("superUser.b=digest:ann", "superUser.b", "conflicting_keys superDigest"),
+        ("superUser.b=oidc:@admins", "superUser.b", "unusable_scheme plugin"),
+        ("role.monitor=ldap:@ops", "roles.required", "missing_key"),
+        ("admin.reading.auth=true", "roles.required", "missing_key"),
+        ("4lw.operators=ops", "4lw.operators", "ignored_key roles.required"),
     ],
 )
 def test_a_contradiction_names_its_key(settings, key, said):
     (finding,) = found(settings)
     assert finding.key == key
-    assert said in str(finding)
+    assert matches(finding, *said.split())
 
 
 @pytest.mark.parametrize(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import codecs
 import os
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from zkd.config.redaction import CONCEALED
 from zkd.plugins.api import Setting, SettingError, read_settings
 from zkd.plugins.declared import examine
@@ -33,10 +33,11 @@ def read(given: Mapping[str, object]) -> Mapping[str, Any]:
     return read_settings({"plugin.auth.xy.other": "1", **config}, "auth.x", DECLARED)
 
 
-def refusal(given: Mapping[str, object]) -> str:
+def assert_refused(given: Mapping[str, object], name: str, code: str, *facts: object) -> None:
     with pytest.raises(SettingError) as caught:
         read(given)
-    return f"{caught.value} | {caught.value.mend}"
+    assert (caught.value.name, caught.value.code) == (name, code)
+    assert_facts(f"{caught.value.problem} {caught.value.mend}", *facts)
 
 
 def test_unset_settings_have_their_default_or_none() -> None:
@@ -68,27 +69,27 @@ def test_values(name: str, text: str, value: object) -> None:
 @pytest.mark.parametrize(
     ("name", "text", "message"),
     [
-        ("url", "", "url: the setting is required, but empty | set url: The directory's"),
-        ("tls", "ture", "tls: 'ture' is not valid | specify true or false"),
-        ("cache.size", "1k", "specify an integer"),
-        ("timeout", "5", "specify a duration with a unit"),
-        ("timeout", "-5s", "specify a duration with a unit"),
-        ("timeout", "5 years", "specify a duration with a unit"),
-        ("timeout", "9" * 400 + "s", "specify a duration with a unit"),
-        ("scope", "all", "specify one of one, sub"),
-        ("ca", "/no/such", "ca: /no/such cannot be read: No such file or directory | specify"),
-        ("ca", "/", "/ is not a regular file"),
-        ("ca", "a\0b", "specify a path"),
-        ("bind", "", "bind: the secret is empty"),
-        ("bind.file", "", "bind.file: the path is empty"),
-        ("pin", "12x45", "pin: the value is not valid"),
-        ("TimeOut", "1s", "TimeOut: unknown setting | did you mean timeout?"),
-        ("bindFile", "/x", "did you mean bind.file?"),
-        ("zzz", "1", "the plugin's settings are: url, tls,"),
+        ("url", "", "missing_key url directory's"),
+        ("tls", "ture", "invalid_value 'ture' true false"),
+        ("cache.size", "1k", "invalid_value '1k' integer"),
+        ("timeout", "5", "invalid_value '5' unit"),
+        ("timeout", "-5s", "invalid_value '-5s' duration"),
+        ("timeout", "5 years", "invalid_value years' duration"),
+        ("timeout", "9" * 400 + "s", "invalid_value duration"),
+        ("scope", "all", "invalid_value 'all' one, sub"),
+        ("ca", "/no/such", "not_found /no/such"),
+        ("ca", "/", "invalid_value / file"),
+        ("ca", "a\0b", "invalid_value path"),
+        ("bind", "", "no_password"),
+        ("bind.file", "", "invalid_value file"),
+        ("pin", "12x45", "invalid_value"),
+        ("TimeOut", "1s", "unknown_key timeout"),
+        ("bindFile", "/x", "unknown_key bind.file"),
+        ("zzz", "1", "unknown_key url, tls,"),
     ],
 )
 def test_errors(name: str, text: str, message: str) -> None:
-    assert message in refusal({name: text})
+    assert_refused({name: text}, name, *message.split())
 
 
 def test_all_errors_are_found_and_a_misspelt_setting_is_not_also_missing() -> None:
@@ -119,25 +120,26 @@ def test_secret_from_a_file(tmp_path: Path, content: bytes) -> None:
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"", "contains no secret"),
-        (b" \r\nlate", "contains no secret"),
-        (b"x" * 70_000, "is larger than 64KB"),
-        (b"caf\xe9\n", "is not UTF-8"),
+        (b"", "no_password"),
+        (b" \r\nlate", "no_password"),
+        (b"x" * 70_000, "too_large 64KB"),
+        (b"caf\xe9\n", "invalid_value UTF-8"),
     ],
     ids=["empty", "blank", "huge", "latin"],
 )
 def test_bad_secret_file(tmp_path: Path, content: bytes, message: str) -> None:
     (tmp_path / "secret").write_bytes(content)
-    assert f"bind.file: {tmp_path}/secret {message}" in refusal({"bind.file": tmp_path / "secret"})
+    path = tmp_path / "secret"
+    assert_refused({"bind.file": path}, "bind.file", *message.split(), path)
 
 
 def test_a_named_pipe_is_refused_without_waiting(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    assert re.search(r"pipe .*regular file", refusal({"bind.file": tmp_path / "pipe"}))
+    assert_refused({"bind.file": tmp_path / "pipe"}, "bind.file", "invalid_value", "pipe")
 
 
 def test_a_secret_is_given_once_and_is_concealed_even_as_a_plain_word() -> None:
-    assert re.search(r"bind.* set too", refusal({"bind": "swordfish", "bind.file": __file__}))
+    assert_refused({"bind": "swordfish", "bind.file": __file__}, "bind.file", "conflicting_keys")
     assert CONCEALED.text("tried swordfish") == "tried ***"
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
@@ -239,7 +240,7 @@ def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> No
     await_(lambda: observer.seen == [7, 8])
     assert [gap[:2] for gap in observer.gaps] == [(0, 2), (2, 4), (4, 6)]
     [record] = caplog.records
-    assert (record.levelname, "raise log.retain" in record.message) == ("ERROR", True)
+    assert (record.levelname, "log.retain" in record.message) == ("ERROR", True)
     log.purged = 10
     runner.committed(11)
     await_(lambda: observer.seen == [7, 8, 11])
@@ -342,7 +343,7 @@ def test_the_cursor_file_is_replaced_as_a_whole(tmp_path: Path) -> None:
         assert file.load() == LogCursor(zxid, "h")
     assert [path.name for path in tmp_path.iterdir()] == ["x.cursor"]
     file.path.write_text('{"zxid": 5}')
-    with pytest.raises(ValueError, match="invalid cursor"):
+    with raises(ValueError, "cursor"):
         file.load()
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_facts, raises
 from zkd.base.errors import OperatorError
 from zkd.plugins import hookspecs, loader
 from zkd.plugins.api import KINDS
@@ -98,25 +99,25 @@ def test_an_audit_sink_is_imported_only_with_audit_enable_and_its_name(make_plug
 def test_a_named_exporter_that_is_not_installed_is_refused_in_the_log() -> None:
     (refused,) = loader.load({"metrics.exporters": "statsd"}, "admin", []).refused
     assert refused.source.plugin == "metrics.statsd"
-    assert "metrics.exporters requires it" in refused.reason
+    assert "metrics.exporters" in refused.reason
 
 
 @pytest.mark.parametrize(
     ("code", "reason"),
     [
-        ("1/0", "ZeroDivisionError: division by zero"),
+        ("1/0", "ZeroDivisionError: division"),
         ("import sys; sys.exit(3)", "SystemExit: 3"),
-        ("import no_such_module", "ModuleNotFoundError: No module named 'no_such_module'"),
-        ("x = 1", "it does not implement zkd_auth_providers, the hook for its kind"),
-        ("zkd_hookspec_version = 2", "it was written for hook version 2, but zkd supports 1"),
+        ("import no_such_module", "ModuleNotFoundError: 'no_such_module'"),
+        ("x = 1", "zkd_auth_providers"),
+        ("zkd_hookspec_version = 2", "version 2 1"),
     ],
 )
 def test_a_plugin_that_cannot_be_imported_is_named_and_refused(
     make_plugin: Any, caplog: pytest.LogCaptureFixture, code: str, reason: str
 ) -> None:
     with caplog.at_level(logging.ERROR):
-        assert refusal(make_plugin("auth.token", code)) == reason
-    assert "plugin auth.token (acme-auth-token 1.2) is not used" in caplog.text
+        assert_facts(refusal(make_plugin("auth.token", code)), *reason.split())
+    assert_facts(caplog.text, "auth.token (acme-auth-token 1.2)", *reason.split())
 
 
 def hook(body: str, signature: str = "config", name: str = "zkd_auth_providers") -> str:
@@ -132,15 +133,12 @@ def hook(body: str, signature: str = "config", name: str = "zkd_auth_providers")
         (hook("return []", "config, colour"), "colour"),
         (hook("return []", name="zkd_auth_provider"), "unknown hook 'zkd_auth_provider'"),
         (hook("1/0"), "ZeroDivisionError"),
-        (hook("return 7"), "zkd_auth_providers returned 7, not a list"),
-        (
-            hook("return ['digest']"),
-            "zkd_auth_providers returned 'digest', not an instance of AuthProvider",
-        ),
-        (hook("return [AuthProvider]"), "not an instance of AuthProvider"),
+        (hook("return 7"), "zkd_auth_providers 7 list"),
+        (hook("return ['digest']"), "zkd_auth_providers 'digest' AuthProvider"),
+        (hook("return [AuthProvider]"), "zkd_auth_providers <class AuthProvider"),
         (hook("return [AuthProvider()]"), "abstract"),
-        (GOOD_AUTH.replace('"token"', "None"), "Token.scheme is None"),
-        (GOOD_AUTH.replace('scheme = "token"', 'scheme = "a b"'), "Token.scheme is 'a b'"),
+        (GOOD_AUTH.replace('"token"', "None"), "Token.scheme None"),
+        (GOOD_AUTH.replace('scheme = "token"', 'scheme = "a b"'), "Token.scheme 'a b'"),
         (GOOD_AUTH.replace('scheme = "token"', "scheme = property(lambda s: 1 / 0)"), "ZeroDiv"),
         (hook("class E(Exception): __str__ = None\n    raise E"), "E"),
     ],
@@ -148,7 +146,7 @@ def hook(body: str, signature: str = "config", name: str = "zkd_auth_providers")
 def test_a_hook_that_is_wrong_raises_or_returns_rubbish_is_refused(
     make_plugin: Any, code: str, part: str
 ) -> None:
-    assert part in refusal(make_plugin("auth.token", code))
+    assert_facts(refusal(make_plugin("auth.token", code)), *part.split())
 
 
 @pytest.mark.parametrize("where", ["at import", "in the hook"])
@@ -156,7 +154,7 @@ def test_a_plugin_that_blocks_is_given_up(make_plugin: Any, where: str) -> None:
     block = "import time\nwhile True: time.sleep(0.01)"
     code = block if where == "at import" else hook("import time\n    while True: time.sleep(0.01)")
     reason = refusal(make_plugin("auth.token", code), limit_s=0.1)
-    assert re.match(r"import and hook .* 0\.1 s", reason)
+    assert "0.1 s" in reason
 
 
 def test_one_bad_plugin_leaves_the_others_alone(make_plugin: Any) -> None:
@@ -181,10 +179,9 @@ def test_of_two_plugins_with_one_name_the_second_is_refused(make_plugin: Any) ->
 
 @pytest.mark.parametrize("value", ["plugin:token", "plugin:auth.token", " plugin:token "])
 def test_a_named_auth_plugin_that_is_missing_stops_the_start(value: str) -> None:
-    with pytest.raises(OperatorError, match=r"authProvider\.1: .*plugin auth\.token") as caught:
+    with raises("plugin_missing", "auth.token") as caught:
         loader.load({"authProvider.1": value}, "peer", [])
     assert caught.value.where == "authProvider.1"
-    assert "not installed" in caught.value.what
     assert "zkd plugins" in caught.value.mend
     with pytest.raises(OperatorError):
         loader.check_required({"authProvider.1": value}, [])
@@ -193,9 +190,9 @@ def test_a_named_auth_plugin_that_is_missing_stops_the_start(value: str) -> None
 def test_a_named_auth_plugin_that_is_disabled_or_broken_stops_the_start(make_plugin: Any) -> None:
     points = make_plugin("auth.token", "1/0")
     config = {"authProvider.token": "plugin:token"}
-    with pytest.raises(OperatorError, match="division by zero"):
+    with raises("plugin_unusable", "division by zero"):
         loader.load(config, "frontend", points)
-    with pytest.raises(OperatorError, match="disabled by"):
+    with raises("plugin_disabled", "plugins.disabled"):
         loader.load({**config, "plugins.disabled": "auth.token"}, "frontend", points)
     loader.check_required(config, points)
 

@@ -45,7 +45,7 @@ def test_a_time_must_be_a_finite_number(
     third_party: Make, field: str, value: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     registry = AuthRegistry(third_party(Scripted(lambda: Login(ANN, **{field: value}))))
-    with pytest.raises(AuthFailed, match="scheme t failed"):
+    with pytest.raises(AuthFailed, match=r"scheme t\b"):
         registry.login("t", b"", ORIGIN)
     assert re.search(rf"{field} .*finite", caplog.text)
 

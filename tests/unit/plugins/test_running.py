@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import matches, raises
 from tests.harness.waiting import until
 from zkd.base.errors import OperatorError
 from zkd.config import load
@@ -82,8 +83,8 @@ def test_a_wrong_declaration_refuses_the_plugin(make_plugin: MakePlugin, declare
 @pytest.mark.parametrize(
     ("key", "mend"),
     [
-        ("plugin.auth.gone.url", "install the plugin"),
-        ("plugin.old.url", "did you mean plugin.auth.old.*?"),
+        ("plugin.auth.gone.url", "`zkd plugins`"),
+        ("plugin.old.url", "plugin.auth.old.*"),
         ("plugin.auth.old.url", None),
         ("plugin.acme.url", None),
     ],
@@ -92,7 +93,7 @@ def test_keys_of_plugins_that_are_not_installed(
     make_plugin: MakePlugin, key: str, mend: str | None
 ) -> None:
     found = loader.unclaimed({key: "1"}, make_plugin("auth.old", OLD))
-    assert [one.mend[: len(mend or "")] for one in found] == ([mend] if mend else [])
+    assert [matches(one, "plugin_missing", key, mend) for one in found] == [True] * bool(mend)
 
 
 def test_a_secret_file_that_all_can_read_stops_a_start_but_not_a_restart(
@@ -103,7 +104,7 @@ def test_a_secret_file_that_all_can_read_stops_a_start_but_not_a_restart(
         Path(file.name).write_text("a-long-secret")
         Path(file.name).chmod(0o644)
         config = load(None, {"plugin.auth.old.url": "u", "plugin.auth.old.k.file": file.name})
-        with pytest.raises(OperatorError, match=f"k.file: any user.*\n.*chmod o= {file.name}"):
+        with raises("files_exposed", "k.file", f"chmod o= {file.name}"):
             RunningPlugins(config, lambda **_: None).load("peer")
         assert not RunningPlugins(config, lambda **_: None, is_restart=True).load("peer").refused
         assert check_plugins(config.raw).files == [("plugin.auth.old.k.file", Path(file.name))]

@@ -71,7 +71,7 @@ def test_metrics_name_their_member(collector, member, monkeypatch):
     rejection = {"rejected_data_points": 1, "error_message": "too old"}
     answer = metrics_pb.ExportMetricsServiceResponse(partial_success=rejection)
     collector.answer = answer.SerializeToString()
-    with pytest.raises(ConnectionError, match="rejected 1 data points: too old"):
+    with pytest.raises(ConnectionError, match=r"\b1 data points.*too old"):
         exporter.push([HISTOGRAM])
     exporter.stop()
 

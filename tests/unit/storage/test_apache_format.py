@@ -17,6 +17,7 @@ from storage_model import SMALL
 
 from tests.harness import apache, words
 from tests.harness.data_files import new_generation
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.storage.apache.conversion import StreamEnd, read_stream, write_stream
 from zkd.storage.apache.log_file import newest_snapshot, read_txn_log, rows_above
@@ -206,7 +207,7 @@ def test_a_transaction_log_is_read(name: str, count: int, last: int) -> None:
     with pytest.raises(FormatError, match="checksum"):
         list(read_txn_log(io.BytesIO(bytes(damaged))))
     assert list(read_txn_log(io.BytesIO(b""))) == []
-    with pytest.raises(FormatError, match=r"not an? .*log"):
+    with raises("file_damaged", "ZooKeeper"):
         list(read_txn_log(io.BytesIO(b"x" * 100)))
 
 
@@ -314,7 +315,7 @@ def test_a_gap_is_refused(tmp_path: Path) -> None:
     content = log.read_bytes()
     first_ends = 16 + 12 + int.from_bytes(content[24:28], "big") + 1
     log.write_bytes(content[:16] + content[first_ends:])
-    with pytest.raises(OperatorError, match="between 0x100000000 and 0x100000002 are missing"):
+    with raises("log_gap", "0x100000000", "0x100000002"):
         list(rows_above(folder / "snapshot.0", 0x100000000))
 
 
@@ -432,7 +433,7 @@ def test_a_stream_cut_anywhere_is_refused(tmp_path: Path) -> None:
     _, stream = streams()[0]
     for size in range(0, len(stream), 7):
         made = GenerationWriter(tmp_path, 1, bytes(16), EXTENDED)
-        with pytest.raises(OperatorError, match="unexpected end"):
+        with raises("truncated"):
             read_stream(io.BytesIO(stream[:size]), made)
         made.abandon()
         assert list(tmp_path.iterdir()) == []
@@ -449,21 +450,21 @@ def node(path: bytes, data: bytes = b"\0\0\0\0", acl: int = -1) -> bytes:
 @pytest.mark.parametrize(
     ("stream", "why"),
     [
-        (struct.pack(">i", 2) + SESSION[4:] * 2, "session occurs twice"),
+        (struct.pack(">i", 2) + SESSION[4:] * 2, "session"),
         (bytes(8) + ROOT + b"\0\0\0\1/" + SIGNED[:-1] + b"E", "signature"),
         (bytes(8) + ROOT + b"\0\0\0\1/" + b"\0\0\0\1/", "signature"),
-        (bytes(8) + node(b"a"), "not a valid path"),
-        (bytes(8) + node(b"/a/"), "not a valid path"),
-        (bytes(8) + node(b"/a", data=b"\x7f\xff\xff\xff"), "invalid length"),
-        (bytes(8) + b"\x7f\xff\xff\xff", "invalid length"),
-        (bytes(8) + b"\xff\xff\xff\xff", "string is missing"),
-        (bytes(8) + (node(b"/a") + node(b"/a")) + b"\0\0\0\1/" + SIGNED, "twice"),
+        (bytes(8) + node(b"a"), "'a'"),
+        (bytes(8) + node(b"/a/"), "'/a/'"),
+        (bytes(8) + node(b"/a", data=b"\x7f\xff\xff\xff"), "2147483647"),
+        (bytes(8) + b"\x7f\xff\xff\xff", "2147483647"),
+        (bytes(8) + b"\xff\xff\xff\xff", "byte 12"),
+        (bytes(8) + (node(b"/a") + node(b"/a")) + b"\0\0\0\1/" + SIGNED, "path"),
     ],
 )
 def test_a_stream_that_makes_no_sense_is_refused(
     writer: GenerationWriter, stream: bytes, why: str
 ) -> None:
-    with pytest.raises(OperatorError, match=why):
+    with raises("file_damaged", why):
         read_stream(io.BytesIO(stream), writer)
 
 
@@ -477,7 +478,7 @@ def test_an_acl_that_is_not_listed_grants_nothing(writer: GenerationWriter) -> N
 def test_a_node_without_its_parent_is_found_at_the_end(writer: GenerationWriter) -> None:
     stream = bytes(8) + ROOT + node(b"/a/b") + b"\0\0\0\1/" + SIGNED
     assert read_stream(io.BytesIO(stream), writer).nodes == 2
-    with pytest.raises(OperatorError, match="/a is missing"):
+    with raises("file_damaged", "/a"):
         writer.finish(1)
 
 

@@ -11,6 +11,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
+from tests.harness.errors import assert_facts, raises
 from zkd.base.errors import OperatorError
 from zkd.storage.database import PAGE_BYTES, open_writer
 from zkd.storage.engine import Engine
@@ -221,7 +222,7 @@ def test_a_member_of_an_ensemble_opens_and_must_synchronize(image: Image) -> Non
     copy = image.copy()
     missing_rows(copy, "zxid > 40")
     engine = open_engine(copy, replace(NO_RESERVE, commit_on_append=False))
-    assert "0x3c was durable" in engine.must_synchronize
+    assert_facts(engine.must_synchronize, "0x3c")
     engine.close()
 
 
@@ -254,7 +255,7 @@ def test_files_of_two_servers_do_not_go_together(image: Image, tmp_path: Path) -
     copy = image.copy()
     shutil.copy(tmp_path / "other" / TREE, copy / TREE)
     (copy / TREE_WAL).unlink()
-    with pytest.raises(TreeDamaged, match="does not belong"):
+    with raises("files_mismatch", "transactions.db"):
         open_engine(copy, NO_RESERVE)
 
 
@@ -267,7 +268,7 @@ def test_an_older_copy_of_the_tree_goes_on_from_the_log(image: Image, tmp_path: 
     assert tree_id
     (copy / TREE).unlink()
     (copy / TREE_WAL).unlink()
-    with pytest.raises(TreeDamaged, match="does not exist"):
+    with raises("tree_missing"):
         open_engine(copy, NO_RESERVE)
 
 
@@ -298,7 +299,7 @@ def test_a_missing_tree_is_refused_whoever_trusts_it_if_the_log_has_been_purged(
     engine.close()
     for name in (TREE, TREE_WAL):
         (copy / name).unlink(missing_ok=True)
-    with pytest.raises(TreeDamaged, match="first transaction"):
+    with raises("tree_missing"):
         open_engine(copy, replace(NO_RESERVE, trust_empty=True))
 
 
@@ -306,14 +307,14 @@ def test_a_tree_without_its_log_is_refused(image: Image) -> None:
     copy = image.copy()
     for path in (copy / "log").iterdir():
         path.unlink()
-    with pytest.raises(OperatorError, match=r"no transactions\.db"):
+    with raises("log_missing", "transactions.db"):
         open_engine(copy, NO_RESERVE)
 
 
 def test_apache_zookeepers_folder_is_not_hidden_by_an_empty_tree(tmp_path: Path) -> None:
     (tmp_path / "data" / "version-2").mkdir(parents=True)
     (tmp_path / "data" / "version-2" / "snapshot.0").write_bytes(b"ZKSN")
-    with pytest.raises(OperatorError, match=r"another dataDir|Apache ZooKeeper"):
+    with raises("apache_data", "dataDir"):
         open_engine(tmp_path, NO_RESERVE)
 
 
@@ -343,7 +344,7 @@ def test_a_log_that_was_never_checkpointed_and_lost_its_wal_is_no_first_start(
     folder = image.copy()
     (folder / WAL).unlink()
     for _ in range(2):  # the refusal leaves nothing that the next start takes for data
-        with pytest.raises(OperatorError, match="0x5 was durable") as refusal:
+        with raises("log_behind", "0x5") as refusal:
             open_engine(folder, NO_RESERVE)
         assert "zkd restore" in refusal.value.mend
     assert [one.what for one in check(folder / "data", folder / "log")] == [refusal.value.what]

@@ -101,7 +101,7 @@ def test_without_room_for_the_reserve_the_incarnation_stays_closed(
     with pytest.raises(LogFull):
         engine.append([model.create("/a")])
     monkeypatch.setattr(engine.reserve, "make", lambda **_: False)
-    with pytest.raises(LogFull, match=r"reserve of \d+"):
+    with pytest.raises(LogFull, match=r"\d+ bytes"):
         engine.open_incarnation()
     monkeypatch.undo()
     assert engine.open_incarnation() == 2

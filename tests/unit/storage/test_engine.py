@@ -28,11 +28,12 @@ from storage_model import (
     work_until,
 )
 
+from tests.harness.errors import raises
 from zkd.base.bus.txns import rows_of
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.engine import Engine
-from zkd.storage.errors import LogFull, TreeDamaged
+from zkd.storage.errors import LogFull
 from zkd.storage.repair import check as check_module
 from zkd.storage.repair import recovery
 from zkd.storage.repair.check import check, tree_digest
@@ -179,7 +180,7 @@ def test_a_second_server_is_refused_by_name(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     with pytest.raises(OperatorError, match=str(os.getpid())):
         open_engine(tmp_path)
-    with pytest.raises(OperatorError, match="another zkd server"):
+    with raises("directory_in_use", os.getpid()):
         Engine(tmp_path / "other", tmp_path / "log", SMALL, effects_of=effects_of)
     engine.close()
     open_engine(tmp_path).close()
@@ -436,7 +437,7 @@ def test_a_tree_that_was_copied_while_its_server_ran_is_refused(tmp_path: Path) 
     shutil.copy(database.wal_path(engine.tree.path), copy / "data")
     shutil.copytree(running / "log", copy / "log")
     engine.close()
-    with pytest.raises(TreeDamaged, match="do not match"):
+    with raises("files_mismatch", "-wal"):
         open_engine(copy)
 
 

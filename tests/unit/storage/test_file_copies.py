@@ -13,8 +13,8 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, effects_of, open_engine, work_until
 
+from tests.harness.errors import raises
 from zkd import cli
-from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogBehind, TreeDamaged
@@ -82,7 +82,7 @@ def test_an_old_tree_with_pages_of_two_moments_is_refused(live: Live) -> None:
     live.take(LOG, MARK)
     with closing(apsw.Connection(str(live.copy / "tree-1.db"))) as db:
         db.execute("DELETE FROM node WHERE name = 'n3'")
-    with pytest.raises(TreeDamaged, match="was on disk; count"):
+    with raises("tree_damaged", "count:"):
         started(live.copy)
 
 
@@ -132,7 +132,7 @@ def test_a_tree_with_a_later_wal_is_mended_as_the_message_says(live: Live, tmp_p
     checkpoint()
     live.take("tree-1.db-wal", LOG, MARK)
     for _ in range(2):  # a refusal changes nothing
-        with pytest.raises(TreeDamaged, match="do not match") as refusal:
+        with raises("files_mismatch", "-wal") as refusal:
             started(live.copy)
     assert "`zkd restore ALONE.db --keep-log`" in refusal.value.mend
     alone = shutil.copy(live.copy / "tree-1.db", tmp_path / "alone.db")
@@ -225,7 +225,7 @@ def test_the_old_log_counts_if_it_returns_before_a_snapshot(member: Live, too_la
 def test_a_missing_log_is_refused_without_other_members_or_permission(
     member: Live, settings: StorageSettings
 ) -> None:
-    with pytest.raises(OperatorError, match=r"but no transactions\.db"):
+    with raises("log_missing", "transactions.db"):
         started(member.copy, settings)
 
 
@@ -233,6 +233,6 @@ def test_a_member_with_the_log_of_another_tree_is_refused(member: Live, tmp_path
     started(tmp_path / "other", MEMBER).close()
     for path in (tmp_path / "other").glob("transactions*"):
         shutil.copy(path, member.copy)
-    with pytest.raises(TreeDamaged, match="does not belong") as refusal:
+    with raises("files_mismatch", "transactions.db") as refusal:
         started(member.copy, MEMBER)
     assert "zkd init --empty" in str(refusal.value)

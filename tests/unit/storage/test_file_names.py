@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from storage_model import Model, feed, open_engine
 
+from tests.harness.errors import raises
 from zkd import testing
 from zkd.base import failpoints
-from zkd.base.errors import OperatorError
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.snapshots import taking as snapshots
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, find_log, find_mark
@@ -101,7 +101,7 @@ def test_a_renaming_that_ends_anywhere_is_finished_by_the_next_start(
 
 def test_of_two_logs_none_is_chosen(folder: Path) -> None:
     (folder / LOG_NAME).write_bytes((folder / OLD_LOG_NAME).read_bytes())
-    with pytest.raises(OperatorError, match=rf"two logs.*{OLD_LOG_NAME}.* {LOG_NAME}") as told:
+    with raises("two_logs", OLD_LOG_NAME, LOG_NAME) as told:
         rename_old_files(folder)
     assert OLD_MARK_NAME in told.value.mend
 

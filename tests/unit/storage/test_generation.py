@@ -27,10 +27,10 @@ from storage_model import (
 )
 
 from tests.harness.data_files import new_generation
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.engine import Engine
-from zkd.storage.errors import TreeDamaged
 from zkd.storage.files import tree_path
 from zkd.storage.repair.check import check
 from zkd.storage.treefile.reader import open_tree
@@ -169,7 +169,7 @@ def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
     writer = new_generation(engine)
     write_tree(writer, other_tree(), random.Random(2))
     writer.finish(7)
-    with pytest.raises(TreeDamaged, match="expected tree"):
+    with raises("files_mismatch"):
         engine.switch_generation(8)
     engine.close()
     data = tmp_path / "data"

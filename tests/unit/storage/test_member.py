@@ -113,7 +113,7 @@ def test_epochs_survive_and_a_lost_promise_is_noticed(tmp_path: Path) -> None:
     engine._claim()
     engine.close()
     engine = open_engine(tmp_path, MEMBER)
-    assert "epoch or incarnation" in engine.must_synchronize
+    assert "epoch" in engine.must_synchronize
     engine.close()
 
 

@@ -172,7 +172,7 @@ def test_without_room_it_goes_on_in_the_old_format(
         assert refusal is not None
         assert re.search(r"space .* 1 MB.* MB .*free", refusal.what)
         assert refusal.where == str(tmp_path / "data")
-        assert "free disk space" in refusal.mend
+        assert refusal.code == "disk_full"
         engine.open_incarnation()
         engine.append([model.create(f"/later{seen_before}", b"x" * 2000)])
         engine.close()

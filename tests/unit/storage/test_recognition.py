@@ -10,6 +10,7 @@ import pytest
 from cramjam import snappy
 
 from tests.harness.data_files import take
+from tests.harness.errors import raises
 from zkd.storage import formats
 from zkd.storage.apache.snappy import MAGIC
 from zkd.storage.engine import Engine
@@ -40,37 +41,41 @@ def test_what_zkd_reads_is_known_by_its_content(apache: bool) -> None:
 @pytest.mark.parametrize(
     ("content", "what"),
     [
-        (b"", "the file is empty"),
-        (b"\n<!DOCTYPE html>\n<title>502 Bad Gateway</title>", "an HTML page"),
-        ("<html>".encode("utf-16"), "an HTML page"),
-        (b"2026-12-22 10:00:00 INFO started\nmore\n", "text that starts with '2026-12-22 10:00"),
-        (b'{"command": "snapshot"}', """text that starts with '{"command": "snapshot"}'"""),
-        (b"\x1b[31mrot", "binary data from another program"),
-        (b"\xef\xbb\xbfZKSN\0\0\0\2", "corrupted by a transfer"),
-        (b"ZKSN\2\xff\xff\xff\xff\xff\xff\xff\xff", "corrupted by a transfer"),
-        (b"SQLite format 3\x10\0", "corrupted by a transfer"),
-        (b"ZKLG\0\0\0\2", "an Apache ZooKeeper transaction log"),
-        (b"ZKSN\0\0\0\3" + bytes(8), r"a newer Apache ZooKeeper format \(3\)"),
-        (b"ZKSN", "incomplete: it has 4 bytes"),
-        (b'--x\r\nContent-Disposition: form-data; name="f"\r\n\r\nZKSN', "a multipart form"),
-        (b"PK\3\4" + bytes(100), "a zip archive"),
-        (bytes(257) + b"ustar", "a tar archive"),
-        (bytes(range(256)), "binary data from another program"),
-        (gzip.compress(gzip.compress(APACHE, mtime=0), mtime=0), "a gzip file"),
+        (b"", "no_snapshot empty"),
+        (b"\n<!DOCTYPE html>\n<title>502 Bad Gateway</title>", "no_snapshot HTML"),
+        ("<html>".encode("utf-16"), "no_snapshot HTML"),
+        (b"2026-12-22 10:00:00 INFO started\nmore\n", "no_snapshot '2026-12-22 started'"),
+        (b'{"command": "snapshot"}', """no_snapshot '{"command": "snapshot"}'"""),
+        (b"\x1b[31mrot", "no_snapshot binary"),
+        (b"\xef\xbb\xbfZKSN\0\0\0\2", "no_snapshot --data-binary"),
+        (b"ZKSN\2\xff\xff\xff\xff\xff\xff\xff\xff", "no_snapshot --data-binary"),
+        (b"SQLite format 3\x10\0", "no_snapshot --data-binary"),
+        (b"ZKLG\0\0\0\2", "no_snapshot snapshot.ZXID"),
+        (b"ZKSN\0\0\0\3" + bytes(8), "unknown_format 3 2"),
+        (b"ZKSN", "truncated"),
+        (b'--x\r\nContent-Disposition: form-data; name="f"\r\n\r\nZKSN', "no_snapshot -F"),
+        (b"PK\3\4" + bytes(100), "no_snapshot zip archive"),
+        (bytes(257) + b"ustar", "no_snapshot tar archive"),
+        (bytes(range(256)), "no_snapshot binary"),
+        (gzip.compress(gzip.compress(APACHE, mtime=0), mtime=0), "no_snapshot gzip"),
     ],
 )
 def test_what_is_no_snapshot_is_named(content: bytes, what: str) -> None:
-    with pytest.raises(NoSnapshot, match=what) as raised:
+    with raises(*what.split(), kind=NoSnapshot) as raised:
         recognize(content, "FILE")
     assert (raised.value.where, bool(raised.value.mend)) == ("FILE", True)
     if content:
-        with pytest.raises(NoSnapshot, match=what.partition(": it has")[0]):
+        with raises(*what.split(), kind=NoSnapshot):
             recognize(gzip.compress(content), "FILE")
 
 
 def test_damaged_packing() -> None:
-    for packed in (b"\x1f\x8b" + b"x" * 100, by_snappy(b"x" * 100)[:-5], MAGIC):
-        with pytest.raises(NoSnapshot, match=r"damaged gzip|snappy .*incomplete"):
+    for packed, code in (
+        (b"\x1f\x8b" + b"x" * 100, "snapshot_damaged"),
+        (by_snappy(b"x" * 100)[:-5], "truncated"),
+        (MAGIC, "truncated"),
+    ):
+        with raises(code, kind=NoSnapshot):
             recognize(packed, "")
 
 
@@ -104,7 +109,7 @@ def test_a_snapshot_that_is_cut_off(tree: Path, tmp_path: Path, suffix: str) -> 
     for size in (len(whole) // 2, len(whole) - 1):
         path = tmp_path / f"snapshot.13{suffix}"
         path.write_bytes(whole[:size])
-        with pytest.raises(NoSnapshot, match="incomplete"):
+        with raises("truncated", kind=NoSnapshot):
             read(path)
         assert [one.name for one in tmp_path.iterdir()] == [path.name]
 

@@ -12,6 +12,7 @@ from typing import Any
 import apsw
 import pytest
 
+from tests.harness.errors import assert_facts, raises
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
@@ -125,27 +126,22 @@ def test_check_finds_every_flipped_bit_of_what_is_stored(tree: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("sql", "path", "told"),
+    ("sql", "path"),
     [
-        ("UPDATE node SET acl = NULL WHERE name = 'n1'", "/n1", "/n1 does not match"),
-        ("UPDATE node SET acl = x'07' WHERE name = 'n1'", "/n1", "/n1 does not match"),
-        ("UPDATE node SET data = NULL WHERE name = 'n2'", "/n2", "/n2 does not match"),
-        ("UPDATE node SET stat = zeroblob(68) WHERE name = 'n3'", "/n3", "/n3 does not match"),
+        ("UPDATE node SET acl = NULL WHERE name = 'n1'", "/n1"),
+        ("UPDATE node SET acl = x'07' WHERE name = 'n1'", "/n1"),
+        ("UPDATE node SET data = NULL WHERE name = 'n2'", "/n2"),
+        ("UPDATE node SET stat = zeroblob(68) WHERE name = 'n3'", "/n3"),
         (
             "UPDATE node SET data = CAST('count=9,bytes=-9' AS BLOB)"
             " WHERE name = 'zookeeper_limits'",
             "/zookeeper/quota/qq/zookeeper_limits",
-            "zookeeper_limits does not match",
         ),
-        (  # a row that stands under another name
-            "UPDATE node SET name = 'n9' WHERE name = 'n4'",
-            "/n9",
-            "/n9 does not match",
-        ),
+        ("UPDATE node SET name = 'n9' WHERE name = 'n4'", "/n9"),  # a row under another name
     ],
 )
 def test_a_changed_row_is_refused_by_reader_and_check_alike(
-    tree: Path, sql: str, path: str, told: str
+    tree: Path, sql: str, path: str
 ) -> None:
     db = apsw.Connection(str(tree))
     db.execute(sql)
@@ -153,7 +149,7 @@ def test_a_changed_row_is_refused_by_reader_and_check_alike(
     db.close()
     heard: list[RowDamaged] = []
     reader = TreeReader(tree, on_damage=heard.append)
-    with pytest.raises(RowDamaged, match=told) as caught:
+    with raises("row_damaged", path) as caught:
         reader.node(path)
     assert reader.node("/n5") is not None, "the others are there"
     with pytest.raises(RowDamaged):
@@ -180,33 +176,33 @@ def test_changed_sessions_and_meta_values_are_refused(tree: Path) -> None:
 
     change("UPDATE session SET timeout = 5 WHERE id = 119")
     reader = TreeReader(tree)
-    with pytest.raises(RowDamaged, match="session 0x77 does not match"):
+    with raises("row_damaged", "0x77"):
         reader.sessions()
     reader.close()
     first = check_tree_file(tree, None, TreeSettings())[0]
     assert re.search(r"checksum: .*session 0x77", first.what)
     for key in ("zxid", "digest", "node_count", "data_bytes", "generation"):
         change("UPDATE meta SET value = value + 1 WHERE key = ?", key)
-        with pytest.raises(OperatorError, match=r"meta table .*damaged"):
+        with raises("meta_damaged"):
             TreeReader(tree)
 
 
 @pytest.mark.parametrize(
     ("sql", "said"),
     [
-        ("UPDATE node SET data = CAST('valve' AS BLOB) WHERE name = 'n1'", "/n1 does not match"),
-        ("UPDATE node SET stat = zeroblob(68) WHERE name = ''", " / does not match"),
-        ("UPDATE node SET acl = NULL WHERE name = 'n1'", "/n1 does not match"),
-        ("UPDATE node SET acl = 'text' WHERE name = 'n1'", "/n1 does not match"),
-        ("UPDATE session SET timeout = 5 WHERE id = 119", "session 0x77 does not match"),
-        ("DELETE FROM node WHERE name = 'n1'", "14 znodes instead of 15"),
+        ("UPDATE node SET data = CAST('valve' AS BLOB) WHERE name = 'n1'", "/n1"),
+        ("UPDATE node SET stat = zeroblob(68) WHERE name = ''", " / "),
+        ("UPDATE node SET acl = NULL WHERE name = 'n1'", "/n1"),
+        ("UPDATE node SET acl = 'text' WHERE name = 'n1'", "/n1"),
+        ("UPDATE session SET timeout = 5 WHERE id = 119", "0x77"),
+        ("DELETE FROM node WHERE name = 'n1'", "14 znodes"),
     ],
 )
 def test_a_snapshot_for_a_learner_ends_at_damage(tree: Path, sql: str, said: str) -> None:
     with closing(apsw.Connection(str(tree))) as db:
         db.execute(sql)
     sent = io.BytesIO()
-    with closing(TreeReader(tree)) as reader, pytest.raises(RowDamaged, match=said):
+    with closing(TreeReader(tree)) as reader, raises("row_damaged", said):
         write_stream(sent, reader)
     assert SIGNATURE.encode() not in sent.getvalue()
 
@@ -241,4 +237,5 @@ def test_the_log_is_verified_when_it_is_read_backwards(tmp_path: Path) -> None:
             writer.db.execute("UPDATE txn SET body = zeroblob(32) WHERE zxid = 7")
             faults: list[str] = []
             assert list(log.backwards(faults.append)) == [r for r in rows[:0:-1] if r[0] != 7]
-            assert faults == ["the checksum of transaction 0x7 is wrong"]
+            [fault] = faults
+            assert_facts(fault, "0x7", "checksum")

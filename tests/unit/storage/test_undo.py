@@ -14,8 +14,8 @@ import pytest
 from storage_model import SMALL, Model, dump, effects_of, expected, feed, open_engine
 
 from tests.harness.data_files import take
+from tests.harness.errors import raises
 from zkd import cli
-from zkd.base.errors import OperatorError
 from zkd.storage import identity
 from zkd.storage.files import (
     LOG_NAME,
@@ -93,7 +93,7 @@ def test_it_brings_back_what_was_acknowledged_last(tmp_path: Path) -> None:
         done = undone(tmp_path)
         assert (done.refusal, done.zxid) == (None, model.zxid)
         assert dump(tmp_path) == expected(model)
-    with pytest.raises(OperatorError, match="no restore") as raised:
+    with raises("no_restore") as raised:
         undone(tmp_path)
     (first, second) = sorted((tmp_path / "log").glob("undone-*"))
     assert raised.value.mend.endswith(f": {second}, {first}")
@@ -237,9 +237,9 @@ def test_a_member_keeps_the_promises_that_it_made_since(tmp_path: Path) -> None:
 def test_a_folder_that_is_none_of_these(tmp_path: Path) -> None:
     killed(tmp_path, Model(), "/a")
     for folder in (tmp_path / "data", tmp_path / "replaced-20260101-000000"):
-        with pytest.raises(OperatorError, match=rf"{folder}: .*log saved"):
+        with raises("no_restore", folder):
             undone(tmp_path, folder)
-    with pytest.raises(OperatorError, match="no such directory"):
+    with raises("directory_missing"):
         undone(tmp_path / "none")
 
 
@@ -291,7 +291,7 @@ def test_an_older_restore_is_not_undone_in_place_of_one_that_found_no_log(tmp_pa
     for path in (tmp_path / "log").glob("transactions.*"):
         path.unlink()
     replaced(tmp_path, early)
-    with pytest.raises(OperatorError, match="found no log"):
+    with raises("log_missing"):
         undone(tmp_path)
     assert undone(tmp_path, first).zxid == 1
 
@@ -314,7 +314,7 @@ def test_the_log_is_not_kept_for_the_tree_of_a_copy_that_has_diverged(tmp_path: 
     killed(original, Model(), "/a")
     killed(copy, Model(), "/b")
     open_engine(copy).close()
-    with pytest.raises(OperatorError, match="this server's history"):
+    with raises("other_history"):
         replaced(original, copy / "data" / "tree-1.db", ExistingData.KEEP_LOG)
 
 
@@ -387,7 +387,7 @@ def test_proposals_that_identify_a_snapshot_are_not_committed(tmp_path: Path) ->
     ):
         engine.open_incarnation()
         engine.append([Model(own.node, zxid=own.zxid, digest=own.digest).delete("/a")])
-    with pytest.raises(OperatorError, match="this server's history"):
+    with raises("other_history"):
         with_its_log(tmp_path, snapshots["foreign"], MEMBER)
     assert with_its_log(tmp_path, snapshots["own"], MEMBER) == (2, 3)
 

@@ -16,6 +16,7 @@ from storage_model import SMALL, Model, dump, expected, open_engine
 from test_file_names import JOBS
 from test_undo import kept, replaced, undone
 
+from tests.harness.errors import matches, raises
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.storage.errors import FilesLost, LogBehind, LogCorrupt, LogFailed, LogFull
@@ -244,9 +245,9 @@ def test_a_file_that_cannot_be_opened_is_not_given_up(scene):
     scene.kill()
     scene.paths[1].unlink()
     scene.paths[1].symlink_to(scene.paths[1])
-    with pytest.raises(OperatorError, match="cannot be opened"):
+    with raises("cannot_open"):
         scene.findings()
-    with pytest.raises(OperatorError, match="cannot be opened"):
+    with raises("cannot_open"):
         open_engine(scene.folder, replace(LAZY, accept_log_end=True))
 
 
@@ -337,9 +338,8 @@ def test_harmless_damage_does_not_hide_the_loss_of_transactions_that_the_tree_la
     scene.kill()
     scene.paths[0].unlink()
     (finding,) = check(scene.folder / "data", scene.folder / "log")
-    assert "the tree already contains" in finding.mend
+    assert finding.code == "old_log_corrupt"
     for path in value_files(scene.folder / "log"):
         path.unlink()
     (finding,) = check(scene.folder / "data", scene.folder / "log")
-    assert "0xa " in finding.what
-    assert "the tree already contains" not in finding.mend
+    assert matches(finding, "log_corrupt", "0xa")

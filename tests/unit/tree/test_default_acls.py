@@ -1,10 +1,9 @@
 """Default ACLs: their keys, and the rewriting of requests."""
 
-import re
-
 import pytest
 
 from tests.harness import wire
+from tests.harness.errors import matches
 from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.config.loader import examine
@@ -92,28 +91,31 @@ def test_the_keys_are_read_and_hashes_are_hidden():
 @pytest.mark.parametrize(
     ("settings", "problem"),
     [
-        (keys("sasl:app"), "entry 1 is not SCHEME:ID:PERMISSIONS"),
-        (keys("auth::r,sasl:app:rx"), "entry 2 is not SCHEME:ID:PERMISSIONS"),
-        (keys("digest:ann:hunter2:r"), "needs the hash"),
-        (keys("world:all:r"), "neither world:anyone"),
-        (keys("ip:10.0.0.0/255.0.0.0:r"), "no address or network"),
-        (keys("super::r"), "entry 1"),
-        (keys("sasl:a:r sasl:b:r"), "separate entries with commas"),
-        (keys(","), "empty"),
-        (keys("auth::r", "/app/"), "not a valid znode path"),
-        (keys("auth::r", "/zookeeper/quota"), "cannot have"),
-        (keys("auth::r", "/app/*"), "literally"),
-        (keys("auth::r") | {"acl.default.b.path": "/app", "acl.default.b.acl": "auth::r"}, "same"),
-        ({"acl.default.a.path": "/a"}, "acl.default.a.acl is not set"),
-        ({"acl.default.a.paths": "/a"}, "not a key"),
+        (keys("sasl:app"), "invalid_value 1 SCHEME:ID:PERMISSIONS"),
+        (keys("auth::r,sasl:app:rx"), "invalid_value 2 SCHEME:ID:PERMISSIONS"),
+        (keys("digest:ann:hunter2:r"), "invalid_value digest:USER:HASH"),
+        (keys("world:all:r"), "invalid_value world:anyone:PERMISSIONS"),
+        (keys("ip:10.0.0.0/255.0.0.0:r"), "invalid_value ip:10.0.0.0/8:r"),
+        (keys("super::r"), "invalid_value entry 1"),
+        (keys("sasl:a:r sasl:b:r"), "invalid_value comma"),
+        (keys(","), "invalid_value .acl: empty"),
+        (keys("auth::r", "/app/"), "invalid_value .path: /app"),
+        (keys("auth::r", "/zookeeper/quota"), "invalid_value .path: /zookeeper"),
+        (keys("auth::r", "/app/*"), "doubtful_value .path:"),
+        (
+            keys("auth::r") | {"acl.default.b.path": "/app", "acl.default.b.acl": "auth::r"},
+            "invalid_value acl.default.b.path",
+        ),
+        ({"acl.default.a.path": "/a"}, "invalid_value acl.default.a.acl="),
+        ({"acl.default.a.paths": "/a"}, "invalid_value acl.default.a.paths NAME.path"),
     ],
 )
 def test_mistakes_are_found(settings, problem):
     (finding,) = [one for one in examine(None, settings).findings if "acl.default" in one.key]
-    assert problem in finding.what
+    assert matches(finding, *problem.split())
     assert "hunter2" not in finding.what
 
 
 def test_a_scheme_without_a_plugin_is_found():
     (finding,) = check_plugins(load(None, keys("auth::a,ip:10.0.0.1:r,sasl:app:r")).raw).findings
-    assert re.search(r"no plugin .*entry 3", finding.what)
+    assert matches(finding, "doubtful_value", "entry 3")

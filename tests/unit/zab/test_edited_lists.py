@@ -196,9 +196,11 @@ def test_a_leader_that_stops_hands_over_to_none_that_is_about_to_be_removed(seed
     group.edit(membership_of([2, 3, 4]))
     restart(group, 2, 3)
     assert goes_on(group, 1, 2, 3, 4)
-    group.nodes[4].feed(i.HandOver(None, stays=False))
-    assert group.run(2000, lambda: bool(warnings(group, 4, "takes over")))
-    assert not warnings(group, 4, "server 1 takes over")
+    node = group.nodes[4]
+    before = len(role_ends(node))
+    node.feed(i.HandOver(None, stays=False))
+    assert group.run(2000, lambda: len(role_ends(node)) > before)
+    assert re.findall(r"server (\d)", role_ends(node)[before]) in (["2"], ["3"])
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -221,6 +223,10 @@ def test_leaders_that_their_own_files_do_not_name_do_not_hand_over_without_end(
     group.run(5000)
     assert len(group.leaders) <= epochs + 1
     assert goes_on(group, 1, 2, 3)
+
+
+def role_ends(node) -> list[str]:
+    return [out.role_over for out in node.outputs if isinstance(out, o.Warned) and out.role_over]
 
 
 def warnings(group: Group, sid: int, text: str) -> list[str]:
@@ -247,7 +253,7 @@ def test_lists_that_differ_in_addresses_alone_are_not_reported() -> None:
     group.edit(Membership({**membership_of(OLD).servers, 1: line}), 1)
     restart(group, 1, 2)
     assert goes_on(group, *OLD)
-    assert [warnings(group, sid, "requires a majority") for sid in OLD] == [[], [], []]
+    assert [warnings(group, sid, "majority") for sid in OLD] == [[], [], []]
 
 
 def test_servers_that_wait_for_a_majority_of_the_old_list_say_so() -> None:

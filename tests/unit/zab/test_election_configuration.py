@@ -81,7 +81,7 @@ def test_a_newer_configuration_is_not_taken_from_a_server_that_is_no_voter(sid: 
     first, *others = election.received(sid, with_config(taken_over.text()), 10)
     assert isinstance(first, UnusableConfiguration)
     assert first.from_sid == sid
-    assert "not a voter" in first.why
+    assert "version=10000002f" in first.why
     assert sent(others) == [(sid, 1, 1)]  # the answer that any server outside gets
     assert election.electorate.committed == own
     assert election.searching
@@ -241,9 +241,9 @@ def test_a_newer_configuration_is_left_alone_where_reconfiguration_is_disabled()
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("server.1=nonsense", "form"),
-        ("server.1=a:1:2:observer\nversion=9", "without a participant"),
-        ("server.1=a:1:2\nweight.1=3\nversion=9", "not in any group"),
+        ("server.1=nonsense", "'nonsense'"),
+        ("server.1=a:1:2:observer\nversion=9", "participant"),
+        ("server.1=a:1:2\nweight.1=3\nversion=9", "group"),
     ],
 )
 def test_an_unusable_configuration_is_told_and_the_vote_counts(text: str, why: str) -> None:

@@ -102,7 +102,7 @@ def test_an_announced_silence_is_not_suspicious_and_is_not_measured():
 
 
 def test_a_short_beat_is_refused():
-    with pytest.raises(Malformed, match="BEAT with 3 bytes"):
+    with pytest.raises(Malformed, match=r"BEAT\D+3 bytes"):
         Heartbeats(SETTINGS, 0).received((Kind.BEAT, 0, b"abc", None), 0)
 
 

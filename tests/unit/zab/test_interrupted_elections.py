@@ -30,7 +30,7 @@ def started(voters=3, observers=0, seed=0):
 
 def leaves(group, *sids):
     """The reasons for which servers have left their roles."""
-    return [one.text for one in outputs(group, o.Warned, *sids) if "no more" in one.text]
+    return [one.text for one in outputs(group, o.Warned, *sids) if one.role_over]
 
 
 def as_release_1_0(group, *sids):

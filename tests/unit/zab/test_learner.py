@@ -24,6 +24,7 @@ from tests.faults.zab.hand import (
     sent,
 )
 from tests.faults.zab.rows import Rows, rows, z
+from tests.harness.errors import assert_facts
 from zkd.base.jute.quorum import Kind, revalidate, revalidated
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -87,7 +88,7 @@ def test_an_epoch_below_the_promise_ends_the_connection() -> None:
     hand = Hand(1, accepted=3, current=1)
     hand.learn(3)
     outputs = hand.packets(1, leader_info(2))
-    assert "below the accepted" in closed(outputs)
+    assert_facts(closed(outputs), "epoch 2", "epoch 3")
     assert of(outputs, o.LeaderBelow) == [o.LeaderBelow(3, 2, accepted=3, current=1)]
 
 
@@ -95,7 +96,7 @@ def test_an_epoch_below_the_promise_ends_the_connection() -> None:
 def test_anything_but_leaderinfo_ends_the_connection(packet: tuple[int, int, None, None]) -> None:
     hand = Hand(1)
     hand.learn(3)
-    assert "instead of LEADERINFO" in closed(hand.packets(1, packet))
+    assert "LEADERINFO" in closed(hand.packets(1, packet))
 
 
 def test_a_log_with_rows_above_the_tree_counts_them() -> None:
@@ -249,14 +250,14 @@ def test_trunc_below_what_is_committed_halts() -> None:
     hand = discovered(Hand(1, rows("1:1-4"), accepted=1, current=1, tree=z("1:3")), 2)
     outputs = hand.packets(1, bare(Kind.TRUNC, z("1:2")))
     assert of(outputs, o.Truncate) == []
-    assert "is committed" in of(outputs, o.Halt)[0].reason
+    assert_facts(of(outputs, o.Halt)[0].reason, "TRUNC", "0x100000002", "0x100000003")
     assert hand.tick(1000) == []
 
 
 def test_trunc_to_a_zxid_that_is_not_in_the_log_halts() -> None:
     hand = discovered(Hand(1, rows("1:1-2", "2:1-2"), accepted=2, current=2, tree=z("1:1")), 3)
     outputs = hand.packets(1, bare(Kind.TRUNC, z("1:9")))
-    assert re.search(r"TRUNC .*not in", of(outputs, o.Halt)[0].reason)
+    assert_facts(of(outputs, o.Halt)[0].reason, "TRUNC", "0x100000009")
 
 
 def test_a_snapshot_takes_its_place_with_what_follows_and_the_epoch_in_one_step() -> None:
@@ -310,7 +311,7 @@ def test_a_snapshot_that_ends_before_what_is_committed_here_halts() -> None:
     hand.packets(1, bare(Kind.SNAP, z("1:5")))
     hand.feed(i.SnapshotReceived(z("1:5")))
     outputs = hand.packets(1, new_leader(2))
-    assert "is committed" in of(outputs, o.Halt)[0].reason
+    assert_facts(of(outputs, o.Halt)[0].reason, "0x100000005", "0x100000009")
     assert of(outputs, o.InstallSnapshot) == []
 
 
@@ -335,20 +336,23 @@ def test_trunc_to_the_beginning_of_an_epoch_drops_all_of_it() -> None:
 @pytest.mark.parametrize(
     ("packets", "reason"),
     [
-        (proposals([z("1:4")]), "PROPOSAL of"),
-        (proposals([z("1:3"), z("1:5")]), "PROPOSAL of"),
-        ([bare(Kind.COMMIT, z("1:3"))], "which was not proposed"),
-        ([*proposals([z("1:3"), z("1:4")]), bare(Kind.COMMIT, z("1:4"))], "COMMIT of"),
-        ([bare(Kind.UP_TO_DATE)], "UPTODATE in phase"),
-        ([new_leader(3)], "NEWLEADER with"),
-        ([(Kind.NEW_LEADER, z("2:0"), b"server.1=nonsense", None)], "invalid configuration"),
-        ([bare(Kind.DIFF, 0)], "DIFF in phase"),
+        (proposals([z("1:4")]), "PROPOSAL 0x100000004 0x100000002"),
+        (proposals([z("1:3"), z("1:5")]), "PROPOSAL 0x100000005 0x100000003"),
+        ([bare(Kind.COMMIT, z("1:3"))], "COMMIT 0x100000003"),
+        (
+            [*proposals([z("1:3"), z("1:4")]), bare(Kind.COMMIT, z("1:4"))],
+            "COMMIT 0x100000004 0x100000002",
+        ),
+        ([bare(Kind.UP_TO_DATE)], "UPTODATE"),
+        ([new_leader(3)], "NEWLEADER 0x300000000"),
+        ([(Kind.NEW_LEADER, z("2:0"), b"server.1=nonsense", None)], "NEWLEADER 'nonsense'"),
+        ([bare(Kind.DIFF, 0)], "DIFF"),
     ],
 )
 def test_what_breaks_the_history_ends_the_connection(packets: list, reason: str) -> None:
     hand = discovered(Hand(1, rows("1:1-2"), accepted=1, current=1), 2)
     hand.packets(1, bare(Kind.DIFF, z("1:2")))
-    assert reason in closed(hand.packets(1, *packets))
+    assert_facts(closed(hand.packets(1, *packets)), *reason.split())
 
 
 def test_a_later_epoch_may_follow_in_the_history() -> None:

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.errors import raises
 from zkd.config.servers import Membership, parse_membership, parse_server
 from zkd.zab import quorum
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote, is_better, same, tally
@@ -96,17 +97,17 @@ def test_an_observer_with_a_weight_counts_in_its_groups_total_and_never_acknowle
 @pytest.mark.parametrize(
     ("membership", "fault"),
     [
-        (members(2, groups={1: (1, 2), 2: (2,)}), "server 2 is in group 1 and in group 2"),
-        (members(2, groups={1: (1, 2, 2)}), "server 2 is in group 1 and in group 1"),
-        (members(3, groups={1: (1, 2)}), "server 3 is not in any group"),
-        (members(2, weights={1: 1}), "server 1 is not in any group"),
-        (members(2, 1, groups={1: (1, 2, 3)}), "server 3 in group 1 is not a participant"),
-        (members(2, groups={1: (1, 2, 9)}), "server 9 in group 1 is not a participant"),
-        (members(2, groups={1: (1, 2)}, weights={2: -1}), "negative"),
+        (members(2, groups={1: (1, 2), 2: (2,)}), ["server 2", "group 1", "group 2"]),
+        (members(2, groups={1: (1, 2, 2)}), ["server 2", "group 1"]),
+        (members(3, groups={1: (1, 2)}), ["server 3"]),
+        (members(2, weights={1: 1}), ["server 1"]),
+        (members(2, 1, groups={1: (1, 2, 3)}), ["server 3", "group 1"]),
+        (members(2, groups={1: (1, 2, 9)}), ["server 9", "group 1"]),
+        (members(2, groups={1: (1, 2)}, weights={2: -1}), ["server 2", "-1"]),
     ],
 )
-def test_groups_that_are_no_hierarchy_are_refused(membership: Membership, fault: str) -> None:
-    with pytest.raises(ValueError, match=fault):
+def test_groups_that_are_no_hierarchy_are_refused(membership: Membership, fault: list[str]) -> None:
+    with raises(ValueError, *fault):
         quorum.verifier_of(membership)
 
 

@@ -25,6 +25,7 @@ from tests.faults.zab.hand import (
     sent,
 )
 from tests.faults.zab.rows import rows, z
+from tests.harness.errors import raises
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import Kind, Packet, appoint
 from zkd.config.servers import Membership, PeerAddress
@@ -282,9 +283,10 @@ def test_a_transaction_that_says_reconfiguration_and_has_none_is_a_fault() -> No
     )
     assert last_configuration([(z("2:1"), b"x" * 40)]) is None
     for bad in (good[:40], good.replace(b"server.1", b"serves.1")):
-        with pytest.raises(PeerFault, match="cannot be read"):
+        with raises(PeerFault, "200000001") as raised:
             last_configuration([(z("2:1"), bad)])
-    with pytest.raises(PeerFault, match="wrong version"):
+        assert raised.value.__cause__ is not None
+    with raises(PeerFault, "version"):
         last_configuration([(z("2:2"), good)])
 
 
@@ -341,7 +343,7 @@ def test_without_the_wanted_servers_answer_it_goes_on_leading() -> None:
     hand.feed(i.HandOver(1))
     hand.packets(2, ANSWER)
     (refused,) = of(hand.tick(1001), o.HandOverRefused)
-    assert "server 1 does not respond" in refused.reason
+    assert "server 1" in refused.reason
     assert hand.peer.serving
 
 
@@ -395,7 +397,7 @@ def test_an_appointed_leader_that_nobody_follows_gives_up_after_synclimit() -> N
     hand = follower()
     hand.packets(1, vote_for(1))
     (warning,) = of(hand.tick(5001), o.Warned)
-    assert "within syncLimit" in warning.text
+    assert "syncLimit" in warning.text
     assert hand.peer.server_state is ServerState.LOOKING
 
 

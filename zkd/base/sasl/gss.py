@@ -81,6 +81,7 @@ def credentials(login: KerberosLogin, *, accept: bool) -> gssapi.Credentials:
             str(login.keytab or "the system's keytab"),
             "check that `klist -k` shows the principal, that this user can read the file, and that "
             "krb5.conf is correct",
+            code="no_credentials",
         ) from None
     return found
 

@@ -111,6 +111,7 @@ class _Parser:
             f"the JAAS file cannot be read: {what}",
             f"{self._where}:{self._cut_line or self._line}",
             'the syntax is: Server { CLASS required name="value"; };',
+            code="invalid_jaas",
         )
 
     def _found(self) -> str:
@@ -172,4 +173,9 @@ class _Parser:
             if expanded or not value:
                 return expanded
             what, mend = f"the Java property in the value of {option} is empty", "give it a value"
-        raise OperatorError(f"the JAAS file cannot be read: {what}", f"{self._where}:{line}", mend)
+        raise OperatorError(
+            f"the JAAS file cannot be read: {what}",
+            f"{self._where}:{line}",
+            mend,
+            code="invalid_jaas",
+        )

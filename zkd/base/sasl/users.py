@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import yaml
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.sasl import digest
 from zkd.base.sasl.digest import Keys
 from zkd.base.system import textfiles
@@ -47,7 +47,9 @@ def read(path: Path) -> Users:
     if not login and len(groups["servers"]) == 1:
         (login,) = groups["servers"]
     if login and login not in groups["servers"]:
-        raise OperatorError(f"login is {login}, which is not listed under servers", str(path))
+        raise OperatorError(
+            f"login is {login}, which is not listed under servers", str(path), code="unknown_user"
+        )
     return Users(groups, login)
 
 
@@ -58,12 +60,16 @@ def document(path: Path) -> dict[str, Any]:
         data = yaml.safe_load(text) or {}
     except yaml.MarkedYAMLError as error:  # its text would quote the line, with the secret
         line = error.problem_mark.line + 1 if error.problem_mark else "?"
-        raise OperatorError(f"this is not valid YAML: {error.problem}", f"{path}:{line}") from None
+        raise OperatorError(
+            f"this is not valid YAML: {error.problem}", f"{path}:{line}", code="invalid_yaml"
+        ) from None
     except yaml.YAMLError:
-        raise OperatorError("this is not valid YAML", str(path)) from None
+        raise OperatorError("this is not valid YAML", str(path), code="invalid_yaml") from None
     if not isinstance(data, dict) or not data.keys() <= {*GROUPS, "login"}:
         what = "a users file may contain only clients, servers and login"
-        raise OperatorError(what, str(path), "`zkd users add FILE NAME` creates one")
+        raise OperatorError(
+            what, str(path), "`zkd users add FILE NAME` creates one", code="unknown_key"
+        )
     return data
 
 
@@ -71,7 +77,9 @@ def _group(found: Any, group: str, path: Path) -> dict[str, Keys]:
     if found is None:
         return {}
     if not isinstance(found, dict):
-        raise OperatorError(f"{group} must be a list of names with passwords", str(path))
+        raise OperatorError(
+            f"{group} must be a list of names with passwords", str(path), code="invalid_value"
+        )
     return {str(user): _keys(str(user), said, group, path) for user, said in found.items()}
 
 
@@ -90,6 +98,7 @@ def _keys(user: str, said: Any, group: str, path: Path) -> Keys:
         f"{group}: {user} has neither a quoted password nor a password hash",
         str(path),
         f"set a password with `zkd users add {path} {user}{option}`",
+        code="no_password",
     )
 
 
@@ -115,7 +124,7 @@ def remove(path: Path, group: str, name: str) -> None:
     """Remove a user from the file. Raises OperatorError if there is no such user."""
     data = document(path)
     if (data.get(group) or {}).pop(name, None) is None:
-        raise OperatorError(f"there is no {name} in {group}", str(path))
+        raise OperatorError(f"there is no {name} in {group}", str(path), code="unknown_user")
     if data.get("login") == name and group == "servers":
         del data["login"]
     write(path, data)
@@ -134,4 +143,6 @@ def write(path: Path, data: Mapping[str, Any]) -> None:
                 os.fchmod(file.fileno(), before.st_mode & 0o660 | 0o600)
             file.write(text.encode())
     except OSError as error:
-        raise OperatorError(f"cannot be written: {error.strerror}", str(path)) from None
+        raise OperatorError(
+            f"cannot be written: {error.strerror}", str(path), code=system_code(error)
+        ) from None

@@ -104,6 +104,7 @@ def places_to_bind(host: str, port: int, key: str) -> list[SocketAddress]:
             f"cannot {verb} {key}: {error.strerror}",
             show((host, port)),
             f"set {key} to a name or address of this machine, or to 0.0.0.0 for all addresses",
+            code="invalid_address",
         ) from None
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 
 _MARKS: Final = (
@@ -72,7 +72,9 @@ def read(path: Path, what: str = "the file", mend: str = "") -> str:
         data = path.read_bytes()
     except OSError as error:
         mend = rights.how_to_read(path, error, mend)
-        raise OperatorError(f"{what} cannot be read: {error.strerror}", str(path), mend) from None
+        raise OperatorError(
+            f"{what} cannot be read: {error.strerror}", str(path), mend, code=system_code(error)
+        ) from None
     return text_of(data, what, str(path))
 
 
@@ -86,7 +88,9 @@ def password(path: Path) -> str:
     found = first_line(path, "the password file")
     if not found:
         what = "the password file contains no password"
-        raise OperatorError(what, str(path), "write the password on the first line")
+        raise OperatorError(
+            what, str(path), "write the password on the first line", code="no_password"
+        )
     return found
 
 

@@ -41,7 +41,7 @@ def read_ca(directory: Path) -> Identity:
     """Return the directory's CA. Raises OperatorError."""
     if not (directory / CA_KEY).exists():
         mend = "specify a directory written by `zkd tls init`"
-        raise OperatorError(f"{CA_KEY} does not exist", str(directory), mend)
+        raise OperatorError(f"{CA_KEY} does not exist", str(directory), mend, code="not_found")
     return _read(directory / CA_KEY, directory / CA_CERTIFICATE)
 
 
@@ -49,7 +49,9 @@ def issue(ca: Identity, directory: Path, name: str, hosts: Sequence[str], days: 
     """Write a new key and certificate; without `hosts` for a client. Raises OperatorError."""
     path = directory / f"{name}.pem"
     if path.exists():
-        raise OperatorError("the file already exists", str(path), "`zkd tls renew` replaces it")
+        raise OperatorError(
+            "the file already exists", str(path), "`zkd tls renew` replaces it", code="file_exists"
+        )
     subject = authority.subject(name)
     _write(path, authority.issue(ca, subject, hosts, authority.now(), days, serves=bool(hosts)))
     return path

@@ -45,9 +45,9 @@ else would make a client's chain be verified again."""
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _ASKED = {"none": ssl.CERT_NONE, "want": ssl.CERT_OPTIONAL, "need": ssl.CERT_REQUIRED}
 _WEAK = {
-    "EE_KEY_TOO_SMALL": "a key in it is too short",
-    "CA_KEY_TOO_SMALL": "a CA's key in it is too short",
-    "CA_MD_TOO_WEAK": "a certificate in it is signed with SHA-1 or MD5",
+    "EE_KEY_TOO_SMALL": ("weak_key", "a key in it is too short"),
+    "CA_KEY_TOO_SMALL": ("weak_key", "a CA's key in it is too short"),
+    "CA_MD_TOO_WEAK": ("weak_signature", "a certificate in it is signed with SHA-1 or MD5"),
 }
 _EXPORT_AGAIN = "restore the file, or export it again"
 REISSUE = (
@@ -171,7 +171,7 @@ class Stores:
             self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
         except OperatorError as e:
             if self._log is not None:
-                self._log.warning("tls.not_reloaded", what=e.what, where=e.where, mend=e.mend)
+                self._log.warning("tls.not_reloaded", **e.fields())
             self._newest.options |= ssl.OP_NO_TICKET
             self._newest.num_tickets = 0
 
@@ -199,7 +199,7 @@ class Stores:
             except OperatorError as e:
                 self._refused = stamp
                 if self._log is not None:
-                    self._log.warning("tls.not_reloaded", what=e.what, where=e.where, mend=e.mend)
+                    self._log.warning("tls.not_reloaded", **e.fields())
                 return False
             self._stamp, self._newest, self._client = stamp, server, client
         if self._log is not None:
@@ -221,6 +221,7 @@ class Stores:
                 what="TLS requires a key and a certificate, but none is configured",
                 where=f"{self.prefix}keyStore.location",
                 mend="set it to a PEM, PKCS12 or JKS file; `zkd tls init` creates these files",
+                code="missing_key",
             )
         if listening:
             context.num_tickets = int(self._tickets)
@@ -241,6 +242,7 @@ class Stores:
                 what=f"none of these protocols is still supported: {', '.join(wanted)}",
                 where=key,
                 mend="set it to TLSv1.3,TLSv1.2",
+                code="unsupported",
             )
         new, old = split_suites(self.settings.ciphersuites)
         if new and not old:
@@ -256,6 +258,7 @@ class Stores:
                     what=f"OpenSSL supports none of these cipher suites: {', '.join(old)}",
                     where=f"{self.prefix}ciphersuites",
                     mend="remove the key, or choose from `openssl ciphers -stdname`",
+                    code="unsupported",
                 ) from None
             known = {cipher["name"] for cipher in context.get_ciphers()}
             if self._log is not None and not known.issuperset(old):
@@ -272,6 +275,7 @@ class Stores:
                 what="clients must present a certificate, but no trusted CA is configured",
                 where=f"{self.prefix}trustStore.location",
                 mend="set it to the CA's certificate, or do not require certificates",
+                code="missing_key",
             )
         pem = read_trusted(trusted)
         with in_memory(pem) as path:
@@ -279,7 +283,9 @@ class Stores:
                 context.load_verify_locations(cafile=path)
             except ssl.SSLError as e:
                 what = f"{trusted.key}: OpenSSL cannot read a certificate or a revocation list: {e}"
-                raise OperatorError(what, str(trusted.path), _EXPORT_AGAIN) from None
+                raise OperatorError(
+                    what, str(trusted.path), _EXPORT_AGAIN, code="invalid_store"
+                ) from None
         if isinstance(self.settings, TlsSettings):  # the metrics port has no key `crl`
             if not self.settings.crl:
                 return
@@ -292,7 +298,7 @@ def apply_lists(context: ssl.SSLContext, pem: bytes, file: str) -> None:
     try:
         refuse_revoked(context, pem)
     except ValueError as error:
-        raise OperatorError(str(error), file, _EXPORT_AGAIN) from None
+        raise OperatorError(str(error), file, _EXPORT_AGAIN, code="invalid_store") from None
 
 
 def _client_auth(settings: StoreSettings) -> str:
@@ -347,14 +353,15 @@ def load_identity(context: ssl.SSLContext, store: StoreFile) -> None:
 def _unusable(store: StoreFile, e: ssl.SSLError) -> OperatorError:
     if e.reason == "KEY_VALUES_MISMATCH":
         what = "the key does not match the first certificate in the file"
-        mend = "put that certificate first"
+        mend, code = "put that certificate first", "key_mismatch"
     elif e.reason in _WEAK:
-        what, mend = _WEAK[e.reason], REISSUE
+        (code, what), mend = _WEAK[e.reason], REISSUE
     elif b"ENCRYPTED" in read_identity(store)[0]:
         what, mend = "the password does not decrypt the key", store.password_advice()
+        code = "store_unreadable"
     else:
-        what, mend = f"OpenSSL cannot use it: {e}", _EXPORT_AGAIN
-    return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)
+        what, mend, code = f"OpenSSL cannot use it: {e}", _EXPORT_AGAIN, "invalid_store"
+    return OperatorError(f"{store.key}: {what}", str(store.path), mend, code=code)
 
 
 TLS_1_3 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256")

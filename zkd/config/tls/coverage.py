@@ -63,11 +63,13 @@ class Coverage:
             self._members_ca = Issuer.of(chain[0])
         for certificate in filter(store.revokes, chain):
             what = f"this server's chain is revoked: {certificate.subject.rfc4514_string()}"
-            self._revoked.append(TlsFinding(True, what, str(own.path), "install a new certificate"))
+            self._revoked.append(
+                TlsFinding(True, what, str(own.path), "install a new certificate", code="revoked")
+            )
         for anchor in store.revoked_anchors:
             what = f"{anchor.subject.rfc4514_string()} is revoked, so its peers are refused"
             mend = "remove its certificate and its own list from this file"
-            self._revoked.append(TlsFinding(False, what, self.file, mend))
+            self._revoked.append(TlsFinding(False, what, self.file, mend, code="revoked"))
 
     def seconds_left(self, now: datetime.datetime) -> float | None:
         """The time until a CA has no valid list: 0 if one has none, and None if none needs one."""
@@ -84,13 +86,15 @@ class Coverage:
                 yield self._missing(need.ca)
             elif (period := need.latest(now)) is None:
                 what = f"{subject} is not valid until {min(need.periods)[0]:{_TIME}}"
-                yield TlsFinding(True, what, self.file, "compare this clock with the CA's")
+                yield TlsFinding(
+                    True, what, self.file, "compare this clock with the CA's", code="not_yet_valid"
+                )
             elif (end := period[1]) <= now:
                 what = f"{subject} expired on {end:{_TIME}}, so {effect} are refused"
-                yield TlsFinding(True, what, self.file, _REPLACE)
+                yield TlsFinding(True, what, self.file, _REPLACE, code="expired")
             elif end - now < min(max((end - period[0]) / 4, NOTICE_MIN), NOTICE_MAX):
                 what = f"{subject} expires on {end:{_TIME}}; {effect} will then be refused"
-                yield TlsFinding(False, what, self.file, _REPLACE)
+                yield TlsFinding(False, what, self.file, _REPLACE, code="expires_soon")
 
     def _missing(self, ca: Issuer) -> TlsFinding:
         """Only a warning if the CA may have no peers of its own, as is usual for a root."""
@@ -105,7 +109,9 @@ class Coverage:
             f"{self._key}=false"
         )
         stops_all = not any(need.periods for need in self._needs)
-        return TlsFinding(stops_all or stops_members, what, self.file, mend)
+        return TlsFinding(
+            stops_all or stops_members, what, self.file, mend, code="no_revocation_list"
+        )
 
 
 def _needs(store: Revocations, chain: Sequence[x509.Certificate]) -> list[_Need]:

@@ -43,6 +43,7 @@ class TlsFinding:
     what: str
     where: str
     mend: str
+    code: str = ""
 
 
 def certificates(pem: bytes) -> list[x509.Certificate]:
@@ -113,14 +114,24 @@ def examine(store_set: Set, now: datetime.datetime) -> list[TlsFinding]:
         trusted = trust_store(store_set.settings, store_set.prefix)
         believed = anchors(store_set.settings, store_set.prefix)
     except OperatorError as e:
-        return [TlsFinding(True, e.what, e.where, e.mend)]
+        return [TlsFinding(True, e.what, e.where, e.mend, e.code)]
     except ValueError as e:
         where = f"{store_set.prefix}*"
-        return [TlsFinding(True, f"a certificate cannot be read: {e}", where, "reissue it")]
+        return [
+            TlsFinding(
+                True,
+                f"a certificate cannot be read: {e}",
+                where,
+                "reissue it",
+                code="invalid_store",
+            )
+        ]
     found = [*dates(chain, own.path, now), *_own(chain[0], own, store_set)]
     if open_to_others(own.path):
         what = "any user on this machine can read the key"
-        found.append(TlsFinding(True, what, str(own.path), f"chmod 600 {own.path}"))
+        found.append(
+            TlsFinding(True, what, str(own.path), f"chmod 600 {own.path}", code="files_exposed")
+        )
     if trusted is not None:
         found += [*dates(believed, trusted.path, now), *weak_anchors(believed, trusted.path)]
     if store_set.mutual and not any(finding.wrong for finding in found):
@@ -137,25 +148,33 @@ def dates(
         end, begin = certificate.not_valid_after_utc, certificate.not_valid_before_utc
         mend = "reissue it (`zkd tls renew`); running servers reload the file automatically"
         if end <= now:
-            yield TlsFinding(True, f"{name} expired on {end:%Y-%m-%d}", str(path), mend)
+            yield TlsFinding(
+                True, f"{name} expired on {end:%Y-%m-%d}", str(path), mend, code="expired"
+            )
         elif begin > now:
             what = f"{name} is not valid until {begin:%Y-%m-%d %H:%M} UTC"
-            yield TlsFinding(True, what, str(path), "compare the clocks of both machines")
+            yield TlsFinding(
+                True, what, str(path), "compare the clocks of both machines", code="not_yet_valid"
+            )
         elif end - now < SOON:
             what = f"{name} expires in {(end - now).days} days, on {end:%Y-%m-%d}"
-            yield TlsFinding(False, what, str(path), mend)
+            yield TlsFinding(False, what, str(path), mend, code="expires_soon")
 
 
 def _own(certificate: x509.Certificate, store: StoreFile, store_set: Set) -> Iterator[TlsFinding]:
     if _has_short_key(certificate):
-        yield TlsFinding(True, "its key is too short", str(store.path), REISSUE)
+        yield TlsFinding(True, "its key is too short", str(store.path), REISSUE, code="weak_key")
     has_names = bool(names_of(certificate))
     if has_names or store_set.mutual:
         yield from misnamed(certificate, store.path, store_set)
     if not has_names:
         what = "its certificate has no subject alternative name"
         yield TlsFinding(
-            False, what, str(store.path), "clients that verify host names will reject it"
+            False,
+            what,
+            str(store.path),
+            "clients that verify host names will reject it",
+            code="wrong_host",
         )
 
 
@@ -175,18 +194,20 @@ def misnamed(certificate: x509.Certificate, path: Path, store_set: Set) -> Itera
                 mend += ", or use its name in the server line, because zkd uses no reverse DNS"
             mend += f"; {store_set.prefix}hostnameVerification=false on all members skips the check"
         what = f"its certificate is not valid for {host}, only for {shown}"
-        yield TlsFinding(True, what, str(path), mend)
+        yield TlsFinding(True, what, str(path), mend, code="wrong_host")
 
 
 def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[TlsFinding]:
     """Trusted certificates whose peers Java accepts and OpenSSL may refuse."""
     if short := list(filter(_has_short_key, trusted)):
         what = f"zkd refuses the peers of a CA whose key is too short: {subjects(short)}"
-        yield TlsFinding(False, what, str(path), REISSUE)
+        yield TlsFinding(False, what, str(path), REISSUE, code="weak_key")
     # An anchor's own signature is not verified, but it shows how the CA signs.
     if old := [ca for ca in trusted if ca.signature_algorithm_oid in WEAK_SIGNATURES]:
         what = f"zkd refuses peers that are signed with SHA-1 or MD5, as is {subjects(old)}"
-        yield TlsFinding(False, what, str(path), f"for each such peer, {REISSUE}")
+        yield TlsFinding(
+            False, what, str(path), f"for each such peer, {REISSUE}", code="weak_signature"
+        )
 
 
 def subjects(found: Sequence[x509.Certificate]) -> str:
@@ -233,6 +254,6 @@ def _tried(stores: Stores, store: StoreFile) -> Iterator[TlsFinding]:
                 if "CRL" in reason or "revoked" in reason:
                     mend = "it needs an unrevoked chain, and its CA's current revocation list"
                 what = f"servers with this configuration would reject each other: {reason}"
-                yield TlsFinding(True, what, str(store.path), mend)
+                yield TlsFinding(True, what, str(store.path), mend, code="untrusted")
                 return
             waiting.remove(side)

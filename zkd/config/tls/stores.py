@@ -12,7 +12,7 @@ import textwrap
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
 from zkd.config.sections.security import StoreSettings
 from zkd.config.tls import jks
@@ -103,10 +103,10 @@ def _read(store: StoreFile) -> bytes:
         data = textfiles.pem(store.path.read_bytes())
     except OSError as e:
         mend = rights.how_to_read(store.path, e, f"check {store.key}.location")
-        raise _fault(store, f"cannot read it: {e.strerror}", mend) from None
+        raise _fault(store, f"cannot read it: {e.strerror}", mend, code=system_code(e)) from None
     if _PEM not in data and data[:4] != jks.MAGIC and data[:1] != bytes([_BER_SEQUENCE]):
         mend = "convert it: keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12"
-        raise _fault(store, "it is not a PEM, PKCS12 or JKS file", mend)
+        raise _fault(store, "it is not a PEM, PKCS12 or JKS file", mend, code="unknown_format")
     return data
 
 
@@ -150,9 +150,11 @@ def _pem(label: str, der: bytes) -> bytes:
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n".encode()
 
 
-def _fault(store: StoreFile, what: str, mend: str) -> OperatorError:
-    return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)
+def _fault(store: StoreFile, what: str, mend: str, code: str = "invalid_store") -> OperatorError:
+    return OperatorError(f"{store.key}: {what}", str(store.path), mend, code=code)
 
 
 def _unreadable(store: StoreFile, e: ValueError) -> OperatorError:
-    return _fault(store, str(e) or "it cannot be read", store.password_advice())
+    return _fault(
+        store, str(e) or "it cannot be read", store.password_advice(), code="store_unreadable"
+    )

@@ -22,15 +22,21 @@ from zkd.ops.client.addresses import address_of, split
 from zkd.ops.client.tls import Tls, WrongHost
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
+from zkd.telemetry.status.reasons import (
+    NO_REASON,
+    PROBLEM,
+    REASON,
+    WRITES_WAIT,
+    Reason,
+    kept_in,
+    reasons_in,
+)
 
 if TYPE_CHECKING:
     from zkd.ops.client.session import Client
 
-WRITES_WAIT = "Writes wait: "
-REASON = "Reason: "
 HOLDS = "Last transaction: "
-PROBLEM = "Problem: "
-"""How the lines begin that zkd adds to `srvr` (zkd/telemetry/status/four_letter_words.py)."""
+"""How a line begins that zkd adds to `srvr` (zkd/telemetry/status/four_letter_words.py)."""
 
 PATIENCE_S = 1.0
 """How long a client tries before the servers are asked why it gets no connection."""
@@ -81,8 +87,8 @@ class ServerStatus:
     """The readings from which `facts["problems"]` was derived."""
     waits: bool = False
     """Whether the server has answered that it does not serve."""
-    hindrance: str = ""
-    """The reason that a waiting zkd server gives."""
+    hindrance: Reason = NO_REASON
+    """The reason that a zkd server gives for refusing clients or writes."""
     other_id: int | None = None
     """The member that has answered at the address of the member that was asked."""
     member: int | None = None
@@ -96,6 +102,7 @@ class ServerStatus:
 
     def as_object(self) -> dict[str, Any]:
         head = {"server": self.server, "serving": self.serving, "error": self.error}
+        head |= {"code": self.hindrance.code} if self.hindrance.code else {}
         return head | self.facts | {"processes": self.processes}
 
 
@@ -143,7 +150,8 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
         status.facts |= {name: int(values[key]) for name, key in _CONF.items() if key in values}
     if "zkd_exposed_files" in mntr:
         status.facts["exposed_files"] = _mend_exposed(status.facts)
-    status.error = _hindrance(srvr, status.facts) or None
+    status.hindrance = _hindrance(srvr, status.facts)
+    status.error = status.hindrance.text or None
     status.symptoms = _symptoms(srvr, mntr, status.facts)
     texts = list(map(str, problems(status.symptoms)))
     status.facts |= {"writable": not status.error, "problems": texts}
@@ -199,9 +207,10 @@ def _reasons(statuses: list[ServerStatus]) -> str:
 
 def _not_serving(status: ServerStatus, srvr: str) -> None:
     """Record the first line of an answer without statistics, and the reason if zkd gives one."""
-    first, _, rest = srvr.strip().partition("\n")
-    reasons = [line.removeprefix(REASON) for line in rest.splitlines() if line.startswith(REASON)]
-    status.error, status.hindrance = ": ".join([first, *reasons]), ": ".join(reasons)
+    first = srvr.strip().partition("\n")[0]
+    status.hindrance = next(iter(reasons_in(srvr, REASON)), NO_REASON)
+    status.error = f"{first}: {status.hindrance.text}" if status.hindrance.text else first
+    status.symptoms = Symptoms(kept=kept_in(srvr))
     status.waits = NOT_SERVING in first
 
 
@@ -264,12 +273,11 @@ def _failure(error: OSError) -> str:
     return str(error.strerror or error)
 
 
-def _hindrance(srvr: str, facts: Mapping[str, Any]) -> str:
+def _hindrance(srvr: str, facts: Mapping[str, Any]) -> Reason:
     """Why a server that serves does not take writes; empty if it does."""
     if facts.get("mode") == "read-only":
-        return "read-only mode: the server has no connection to a quorum"
-    waits = [line for line in srvr.splitlines() if line.startswith(WRITES_WAIT)]
-    return waits[0].removeprefix(WRITES_WAIT) if waits else ""
+        return Reason("read_only", "read-only mode: the server has no connection to a quorum")
+    return next(iter(reasons_in(srvr, WRITES_WAIT)), NO_REASON)
 
 
 def _mend_exposed(facts: Mapping[str, Any]) -> str:
@@ -289,7 +297,7 @@ def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
                 metrics[name.removeprefix("zk_")] = number
     return Symptoms(
         silent=re.findall(rf"^(.*) {_SILENT}$", srvr, re.MULTILINE),
-        complaints=re.findall(rf"^{PROBLEM}(.*)", srvr, re.MULTILINE),
+        complaints=reasons_in(srvr, PROBLEM),
         metrics=metrics,
         exposed_remedy=_mend_exposed(facts),
     )

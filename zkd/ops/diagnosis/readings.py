@@ -25,6 +25,7 @@ from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent, latest_events
 from zkd.telemetry.status.problems import Symptoms
+from zkd.telemetry.status.reasons import Reason
 from zkd.telemetry.status.top import TopLists, top_lists
 
 ANSWER_S: Final = 1.0
@@ -113,7 +114,9 @@ class ServerReader:
 
     def _of_words(self) -> Reading:
         status = inquire(self.address, self._target.timeout_s, self._target.context())
-        facts, reason = status.facts, status.hindrance if status.waits else status.error or ""
+        facts, reason = status.facts, status.hindrance
+        if not status.waits:
+            reason = Reason(reason.code, status.error or "")
         reading = Reading(time.monotonic(), facts.get("mode", ""), facts.get("server_id", 0))
         reading.zxid = facts.get("zxid", "")
         reading.values = {name: facts[fact] for fact, name in _OF_SRVR.items() if fact in facts}
@@ -122,8 +125,8 @@ class ServerReader:
             status.symptoms,
             answers=status.serving or status.waits,
             serving=status.serving,
-            role="looking" if reason.startswith("no leader") else reading.role,
-            disk_full=reason == "the disk is full",
+            role="looking" if reason.code == "no_leader" else reading.role,
+            disk_full=reason.code == "disk_full",
             reason=reason,
         )
         return reading

@@ -18,8 +18,6 @@ from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_alone
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
-TAKES_OVER, NO_LEADER = "it takes over the leader's data", "no leader"
-"""How reasons begin that a server of zkd gives (zkd/telemetry/status/four_letter_words.py)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,10 +111,10 @@ def _does_not_serve(joiner: Joiner) -> str:
             + ("; if it is running, specify its client port after a semicolon" if runs else "")
         )
     head = f"server {number} is running at {place}, but is not serving"
-    reason = member.status.hindrance
-    if reason.startswith(TAKES_OVER):
+    code, reason = member.status.hindrance
+    if code == "synchronizing":
         return f"{head} yet: {reason}. Try again later"
-    if reason.startswith(NO_LEADER):
+    if code == "no_leader":
         return f"{head}: it cannot find a leader. Its configuration must list all members"
     if reason:
         return f"{head}: {reason}"

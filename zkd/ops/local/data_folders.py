@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 from zkd.base.system.ownership import make_folder
 from zkd.config import exposures
@@ -76,7 +76,7 @@ def _make(key: str, folder: Path, may_be_made: bool, make: Callable[[Path], obje
                 "system"
             )
         what = f"the data directory cannot be created: {error.strerror}"
-        raise OperatorError(what, str(folder), mend) from None
+        raise OperatorError(what, str(folder), mend, code=system_code(error)) from None
 
 
 def _refuse_unusable(key: str, folder: Path) -> None:

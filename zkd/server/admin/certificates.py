@@ -89,11 +89,11 @@ class Certificates:
         for finding in self._reported:
             if finding in recent:
                 continue
-            what, file, mend = finding.what, finding.where, finding.mend
+            fields = {"what": finding.what, "file": finding.where, "mend": finding.mend}
             if finding.wrong:
-                self._log.error("revocation.refuses_peers", what=what, file=file, mend=mend)
+                self._log.error("revocation.refuses_peers", **fields, code=finding.code)
             else:
-                self._log.warning("revocation.needs_update", what=what, file=file, mend=mend)
+                self._log.warning("revocation.needs_update", **fields, code=finding.code)
 
     def _read(self) -> None:
         from zkd.config.tls.coverage import Coverage

@@ -298,7 +298,7 @@ class Recorder:
             return False
         except OperatorError as error:
             self._snapshot_at = began + min(self._period_s(), 3600)
-            self._log.warning("history.no_tree", what=error.what, mend=error.mend)
+            self._log.warning("history.no_tree", **error.fields())
             return True
         took_s = time.monotonic() - began
         self._snapshot_at = began + took_s * SNAPSHOT_PAUSE

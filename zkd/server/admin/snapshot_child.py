@@ -50,7 +50,9 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
             findings = check_tree_file(reader.path, None, tree_settings(config))
             if findings:
                 what = f"the snapshot is damaged: {findings[0].what}"
-                raise OperatorError(what, str(path), "send another snapshot")
+                raise OperatorError(
+                    what, str(path), "send another snapshot", code="snapshot_damaged"
+                )
             if not other_ensemble:
                 folders = config.data_dir, config.data_log_dir
                 option = "?other_ensemble=true"
@@ -58,7 +60,9 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
             return reader.zxid
     except (apsw.Error, UnicodeDecodeError) as error:
         what = f"the snapshot is damaged: {error}"
-        raise OperatorError(what, str(path), "send another snapshot") from error
+        raise OperatorError(
+            what, str(path), "send another snapshot", code="snapshot_damaged"
+        ) from error
 
 
 def main() -> int:
@@ -85,11 +89,12 @@ def main() -> int:
             )
             answer = taken.as_object()
     except OperatorError as error:
-        answer = {"error": [error.what, error.where, error.mend]}
+        answer = {"error": error.fields()}
         answer["no_snapshot"] = isinstance(error, NoSnapshot)
     except (apsw.Error, OSError, ValueError) as error:
         traceback.print_exc()
-        answer = {"error": [f"{type(error).__name__}: {error}", job["raw"].get("dataDir", ""), ""]}
+        failure = OperatorError(f"{type(error).__name__}: {error}", job["raw"].get("dataDir", ""))
+        answer = {"error": failure.fields()}
     with suppress(BrokenPipeError):  # the server has stopped meanwhile
         os.write(sys.stdout.fileno(), json.dumps(answer).encode())
     return 0

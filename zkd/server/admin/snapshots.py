@@ -71,9 +71,7 @@ class Snapshots:
                 taken = self._run({**job, "committed": self._committed()})
             except OperatorError as error:
                 self._failed()
-                self._log.error(
-                    "snapshot.failed", what=error.what, where=error.where, mend=error.mend
-                )
+                self._log.error("snapshot.failed", **error.fields())
                 raise
         self._log.info("snapshot.taken", **taken)
         return taken
@@ -109,7 +107,7 @@ class Snapshots:
                 "see its output in the server's log",
             ) from None
         if "error" in answer:
-            raise (NoSnapshot if answer.get("no_snapshot") else OperatorError)(*answer["error"])
+            raise (NoSnapshot if answer.get("no_snapshot") else OperatorError)(**answer["error"])
         return answer
 
     def verify(self, path: Path, *, other_ensemble: bool = False) -> int:
@@ -134,8 +132,7 @@ class Snapshots:
             with self._one:
                 done = self._run(job | {"delete_ephemerals": delete_ephemerals})
         except OperatorError as error:
-            fields = {"what": error.what, "where": error.where, "mend": error.mend}
-            self._log.error("restore.failed", **fields)
+            self._log.error("restore.failed", **error.fields())
             raise
         zxid: int = done.pop("zxid")
         self._log.warning("restore.done", zxid=hex(zxid), **done)
@@ -155,6 +152,7 @@ class Snapshots:
                     f"{zxid:#x}, so the restore would be impossible to undo",
                     taken["path"],
                     "nothing was changed; send the snapshot to another member",
+                    code="log_behind",
                 )
             time.sleep(LOOK_EVERY_S)
 

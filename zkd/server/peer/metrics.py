@@ -104,9 +104,7 @@ class PeerMetrics(Metrics):
     def damaged(self, fault: RowDamaged) -> None:
         """Log and count a damaged row of the tree file."""
         self._damages.value += 1
-        self._log.error(
-            "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
-        )
+        self._log.error("tree.damaged", per=fault.what, **fault.fields())
 
     def tree_opened(self, took_s: float) -> None:
         self._tree_opened_s = took_s

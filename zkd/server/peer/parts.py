@@ -45,7 +45,7 @@ class Parts:
         registry = WarningRegistry(plugins, config.raw, self.log)
         for finding in contradictions(config, plugins.auth):
             write = self.log.warning if finding.level == "warning" else self.log.info
-            write("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
+            write("config.finding", **finding.fields())
         self.bus = child.join_bus()
         self.metrics = PeerMetrics(
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
@@ -67,7 +67,8 @@ class Parts:
 
     def statistics(self, asked: Statistics, role: Reply) -> Reply:
         """Return the peer's statistics (`Peer` in zkd/telemetry/status/answers.py). `role` has the
-        current role's values: at least the keys serving, accepting, hindrance and zxid."""
+        current role's values: at least the keys serving, accepting, hindrance, hindrance_code and
+        zxid."""
         metrics, tree = self.metrics, self.validator.tree
         answer: dict[str, Any] = {
             "name": self.name,

@@ -14,6 +14,7 @@ from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
 from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.standalone import SERVING, Standalone
+from zkd.telemetry.status.reasons import Reason
 
 if TYPE_CHECKING:
     from zkd.server.child import Child
@@ -140,20 +141,22 @@ class PeerProcess:
             self.next_expiry = now + self.frontends.grant_every_s
             self.role.tick(now)
 
-    def _about(self) -> str:
-        """Return the mode and the last zxid, for systemd's status line."""
-        return f"standalone at zxid {self.role.seen_zxid():#x}"
+    def _about(self) -> tuple[bool, str]:
+        """Return that the server serves, and its mode and last zxid, for systemd's status line."""
+        return True, f"standalone at zxid {self.role.seen_zxid():#x}"
 
     def _on_query(self, message: messages.QueryMessage) -> None:
         orders: Orders = {Reset: self.parts.reset}
         self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
 
     def _statistics(self, asked: Statistics) -> Reply:
-        role = self.role
+        role, progress = self.role, self.child.progress
+        hindrance = Reason("storage_starting", progress) if progress else role.hindrance
         state = {
             "serving": self.validator.tree is not None,
             "accepting": role.state == SERVING,
-            "hindrance": self.child.progress or role.hindrance,
+            "hindrance": hindrance.text,
+            "hindrance_code": hindrance.code,
             "zxid": role.seen_zxid(),
         }
         return self.parts.statistics(asked, state)

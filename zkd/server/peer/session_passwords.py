@@ -12,7 +12,7 @@ import secrets as _secrets
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
 from zkd.base.system.files import replacing
 from zkd.telemetry import logs
@@ -51,6 +51,7 @@ def read_key(path: Path) -> bytes:
             what=f"cannot read the session key: {e.strerror}",
             where=str(path),
             mend=rights.how_to_read(path, e, "make the file readable by this user"),
+            code=system_code(e),
         ) from None
     key = content.strip()
     if len(key) < KEY_BYTES_MIN:
@@ -58,6 +59,7 @@ def read_key(path: Path) -> bytes:
             what=f"the session key is too short: {len(key)} bytes",
             where=str(path),
             mend=f"write at least {KEY_BYTES_MIN} random bytes to the file",
+            code="weak_key",
         )
     return content
 

@@ -20,11 +20,12 @@ from zkd.base.bus.txns import ZXID, are_large, frames_of
 from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
-from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
+from zkd.server.peer.storage_link import RETRY_S, HeldTxns
 from zkd.storage import identity
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry.status.reasons import DISK_FULL, NO_REASON, Reason
 from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
@@ -73,11 +74,13 @@ class Standalone(Primary):
     # -- seen from outside ---------------------------------------------------------------------
 
     @property
-    def hindrance(self) -> str:
+    def hindrance(self) -> Reason:
         """The reason why writes cannot be logged now, for operators; empty if they can."""
         if self.state == FULL:
             return DISK_FULL
-        return "the storage process is restarting" if self.state == OPENING else ""
+        if self.state == OPENING:
+            return Reason("storage_starting", "the storage process is restarting")
+        return NO_REASON
 
     def seen_zxid(self) -> int:
         """Return the zxid up to which a newly connected client must see writes."""

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
 RETRY_S: Final = 1.0
 """The pause before the peer asks storage to reopen the log after a failed write."""
-DISK_FULL: Final = "the disk is full"
 
 
 class StorageLink:

@@ -104,8 +104,8 @@ def _restore(
                 other_ensemble=True,  # the admin process has compared the identities
             )
     except OperatorError as error:
-        log.error("restore.failed", what=error.what, where=error.where, mend=error.mend)
-        return {"error": error.what}
+        log.error("restore.failed", **error.fields())
+        return {"error": error.what, "code": error.code}
     log.warning(
         "restore.done", zxid=hex(done.zxid), nodes=done.nodes, before=[str(m) for m in done.moved]
     )
@@ -170,8 +170,7 @@ def save_lost_files(engine: Engine, child: Child, log: Log) -> None:
             moved = engine.save(child.alive)
         except OperatorError as e:
             if not refused:
-                fields = {"what": e.what, "where": e.where, "mend": e.mend}
-                log.error("storage.files_not_saved", **fields)
+                log.error("storage.files_not_saved", **e.fields())
             refused = True
             if child.stopping:
                 return

@@ -178,8 +178,7 @@ class StorageProcess:
         if done is None:
             return
         if (refusal := done.refusal) is not None:
-            fields = {"what": refusal.what, "where": refusal.where, "mend": refusal.mend}
-            self.log.warning("storage.not_migrated", **fields)
+            self.log.warning("storage.not_migrated", **refusal.fields())
             return
         self.log.info(
             "storage.migrated",
@@ -564,4 +563,5 @@ def main(child: Child) -> None:
             str(child.config.data_log_dir),
             "check the disk (dmesg); the storage process restarts and continues with the data on "
             "disk",
+            code="write_failed",
         ) from e

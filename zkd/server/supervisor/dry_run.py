@@ -4,7 +4,6 @@ step creates a file or keeps a port, so the check can run beside a running serve
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
@@ -44,7 +43,9 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
     if owner := _other_owner(config):
         what = f"the server's files were not checked, because only {owner} can use dataDir"
         mend = f"run the check as {owner} or as root"
-        yield Finding(Level.WARNING, "dataDir", what, str(config.data_dir), mend)
+        yield Finding(
+            Level.WARNING, "dataDir", what, str(config.data_dir), mend, code="not_checked"
+        )
         return
     steps: list[tuple[Level, str, Callable[[Config], object]]] = [
         (Level.ERROR, "log.config", _log),
@@ -68,7 +69,7 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
         except OperatorError as error:
             if error.where not in reported:  # several steps may need one file
                 shown = Level.WARNING if _is_left_to_systemd(error) else level
-                yield Finding(shown, key, error.what, error.where, error.mend)
+                yield Finding(shown, key, error.what, error.where, error.mend, error.code)
             reported.add(error.where)
 
 
@@ -83,7 +84,7 @@ def _other_owner(config: Config) -> str:
 
 def _is_left_to_systemd(error: OperatorError) -> bool:
     """Return whether the error is a denied access to a directory that systemd will provide."""
-    if not error.what.endswith(os.strerror(errno.EACCES)):
+    if error.code != "permission_denied":
         return False
     made = next(
         (folder for folder in UNIT_DIRECTORIES if Path(error.where).is_relative_to(folder)), None
@@ -123,7 +124,12 @@ def _ports(config: Config) -> None:
     for (key, places), (other_key, others) in combinations(wanted.items(), 2):
         if shared := [place for place in places if any(_overlap(place, other) for other in others)]:
             what = f"{key} and {other_key} use the same address and port"
-            raise OperatorError(what, network.show(shared[0].address), "choose different ports")
+            raise OperatorError(
+                what,
+                network.show(shared[0].address),
+                "choose different ports",
+                code="conflicting_keys",
+            )
 
 
 def _low_ports(config: Config) -> None:
@@ -138,7 +144,7 @@ def _low_ports(config: Config) -> None:
         except PermissionError:
             mend = "choose a port from 1024, or grant the capability CAP_NET_BIND_SERVICE"
             what = "the server's user cannot bind this port"
-            raise OperatorError(what, str(port), mend) from None
+            raise OperatorError(what, str(port), mend, code="privileged_port") from None
         except OSError:
             continue
 

@@ -39,7 +39,7 @@ from zkd.config.derived import fixed_at_start, own_line
 from zkd.ops.local import data_folders
 from zkd.plugins import loader
 from zkd.server import stacks
-from zkd.server.child import NOT_SERVING, Board, Child, quiet_collector
+from zkd.server.child import Board, Child, quiet_collector
 from zkd.server.supervisor import client_ports
 from zkd.server.supervisor.folders import SocketFolder, temporary_folder
 from zkd.server.supervisor.reloading import Reloader, log_findings
@@ -262,9 +262,9 @@ class Supervisor:
         except SupervisorGone:
             return 0
         except OperatorError as e:
-            log.error("process.refused", what=e.what, where=e.where, mend=e.mend)
+            log.error("process.refused", **e.fields())
             with contextlib.suppress(SupervisorGone):
-                child.say(refused={"what": e.what, "where": e.where, "mend": e.mend})
+                child.say(refused=e.fields())
             return 2
         except Exception:
             log.exception("process.failed")
@@ -315,7 +315,7 @@ class Supervisor:
         try:
             new = self._read_again()
         except OperatorError as e:
-            self.log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
+            self.log.error("reload.refused", **e.fields())
             return
         if new.membership == old.membership:
             return
@@ -336,7 +336,7 @@ class Supervisor:
             ports = client_ports.resolve(new)
             sockets = client_ports.listen_instead(self.config, ports, self._ports, held)
         except OperatorError as e:
-            self.log.error("client_port.unchanged", what=e.what, where=e.where, mend=e.mend)
+            self.log.error("client_port.unchanged", **e.fields())
             return
         self._ports = ports
         places = {name: getattr(new, name) for name in client_ports.PLACES}
@@ -403,7 +403,7 @@ class Supervisor:
             if "loading" in message:
                 worker.loading = tuple(message["loading"])
             if "about" in message:
-                worker.about = message["about"]
+                worker.serves, worker.about = message["serves"], message["about"]
             if "status" in message:
                 self.systemd.status(message["status"])
                 self.log.info("process.status", name=worker.name, status=message["status"])
@@ -554,7 +554,7 @@ class Supervisor:
         self.systemd.feed_watchdog(now, self.workers, self._patience_s())
         if self.announced and all(worker.ready for worker in self.workers):
             text = "".join(worker.about for worker in self.workers)
-            if text and not text.startswith(NOT_SERVING):
+            if text and any(worker.serves for worker in self.workers):
                 ports = (self.config.listen_port, self.config.secure_listen_port)
                 text = f"Serving on port {next((port for port in ports if port > 0), 0)}, {text}"
             if self._reloader.refused:

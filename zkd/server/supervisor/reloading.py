@@ -49,7 +49,7 @@ class ReloadRound:
         self._deadline = now + ANSWERS_WITHIN_S
         if self.asked and len(json.dumps([self.offered, self._before])) > KEYS_BYTES_MAX:
             what = f"the plugin.* keys are too large for a reload ({KEYS_BYTES_MAX // 2} bytes)"
-            raise OperatorError(what, mend="restart the server")
+            raise OperatorError(what, mend="restart the server", code="too_large")
 
     def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
         """Record a child's answer: whether its plugins have accepted their new settings."""
@@ -68,7 +68,9 @@ class ReloadRound:
         ]
         if waiting and now > self._deadline and self.refusal is None:
             what = f"the plugins of {waiting[0]} did not reload within {ANSWERS_WITHIN_S:.0f} s"
-            self.refusal = OperatorError(what, mend="see the server's log, and reload again")
+            self.refusal = OperatorError(
+                what, mend="see the server's log, and reload again", code="timeout"
+            )
         return not waiting or now > self._deadline
 
     @property
@@ -174,9 +176,9 @@ class Reloader:
         self._answer(changed=ended.changed_keys, needs_restart=ended.needs_restart)
 
     def _refuse(self, e: OperatorError) -> None:
-        self._log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
+        self._log.error("reload.refused", **e.fields())
         self._set_refused(True)
-        self._answer(refused={"what": e.what, "where": e.where, "mend": e.mend})
+        self._answer(refused=e.fields())
 
     def _answer(self, **result: object) -> None:
         if not self.wanted:  # otherwise `zkd reload` waits for the next outcome
@@ -191,4 +193,4 @@ def log_findings(log: logs.Log, findings: Iterable[Finding]) -> None:
     """Log the findings about a configuration, each at its level."""
     for finding in findings:
         write = log.warning if finding.level == "warning" else log.info
-        write("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
+        write("config.finding", **finding.fields())

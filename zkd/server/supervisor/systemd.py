@@ -40,23 +40,27 @@ def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
     answer = _reload_answer(environ)
     if answer is None:
         mend = "run `systemctl reload zkd`; without systemd, send SIGHUP to the server"
-        raise OperatorError("this command works only inside the server's systemd unit", "", mend)
+        raise OperatorError(
+            "this command works only inside the server's systemd unit", "", mend, code="not_in_unit"
+        )
     answer.unlink(missing_ok=True)
     try:
         os.kill(pid, signal.SIGHUP)
     except ProcessLookupError:
-        raise OperatorError("no such process", str(pid), "start the server") from None
+        raise OperatorError(
+            "no such process", str(pid), "start the server", code="not_running"
+        ) from None
     end = time.monotonic() + RELOAD_WITHIN_S
     while not answer.exists():
         if time.monotonic() > end:
             what = f"the server did not respond within {RELOAD_WITHIN_S:.0f} s"
             mend = "look for reload.done in the server's log; servers before zkd 0.4 do not respond"
-            raise OperatorError(what, "", mend)
+            raise OperatorError(what, "", mend, code="timeout")
         time.sleep(_LOOK_AGAIN_S)
     result: dict[str, Any] = json.loads(answer.read_text())
     if refused := result.get("refused"):
         what = f"the server keeps its current settings: {refused['what']}"
-        raise OperatorError(what, refused["where"], refused["mend"])
+        raise OperatorError(what, refused["where"], refused["mend"], code=refused.get("code", ""))
     return result
 
 

@@ -49,6 +49,8 @@ class Worker:
     restart_at: float = 0.0
     stacks_due: float = 0.0
     """The deadline for the stack traces that the child was asked for; 0 if none are awaited."""
+    serves: bool = False
+    """Whether the child has reported that the server serves clients."""
     about: str = ""
     """The child's text for systemd's status line."""
     refusal: dict[str, str] | None = None

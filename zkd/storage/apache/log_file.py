@@ -46,6 +46,8 @@ TAIL_BYTES = 16 << 20
 class LogDamaged(OperatorError):
     """The log has a gap or a damaged record; the transactions before it are good."""
 
+    code = "log_corrupt"
+
 
 class Flaw(Enum):
     """The ways in which a record of an Apache ZooKeeper log can be damaged."""
@@ -166,6 +168,7 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
                 str(old),
                 "choose another dataDir; an ensemble member gets its data from the leader; for a "
                 f"standalone server, run: zkd import {source} --server CONFIG",
+                code="apache_data",
             )
 
 
@@ -225,6 +228,7 @@ def _require_next(zxid: int, last: int, path: Path) -> None:
             f"the transactions between 0x{last:x} and 0x{zxid:x} are missing",
             str(path),
             "use a newer snapshot, or restore the log files that were removed",
+            code="log_gap",
         )
 
 

@@ -62,12 +62,16 @@ class Writable(Protocol):
 class FormatError(OperatorError):
     """A snapshot or log violates Apache ZooKeeper's format."""
 
+    code = "file_damaged"
+
     def __init__(self, what: str, where: str) -> None:
         super().__init__(what, where, "use another snapshot or log of the same server")
 
 
 class EndsTooEarly(FormatError):
     """A snapshot or log is truncated."""
+
+    code = "truncated"
 
 
 class SummingReader:

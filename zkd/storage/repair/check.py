@@ -16,7 +16,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.storage import database, formats
+from zkd.storage import database
 from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
 from zkd.storage.files import TREES, find_log, find_mark, tree_path
 from zkd.storage.repair.agreement import (
@@ -42,11 +42,12 @@ PER_KIND = 5
 
 @dataclass(frozen=True)
 class FileFinding:
-    """One defect: the file, a description, and the remedy."""
+    """One defect: the file, a description, the remedy, and the code for its kind."""
 
     where: str
     what: str
     mend: str = ""
+    code: str = ""
 
 
 EMPTY_LOG: Final = "the log is empty, but 0x{:x} was durable"
@@ -65,6 +66,10 @@ SYNC_FIRST: Final = (
     "while the other members serve, run `zkd init --empty CONFIG`, so that this member syncs from "
     "them and nothing is lost"
 )
+_LOSSY: Final = ("log_corrupt", "log_behind", "log_empty")
+"""The codes of the findings whose remedy gives up transactions."""
+_NEED_CHECK: Final = ("log_corrupt", "row_damaged", "wrong_tables")
+"""The codes of the errors whose own remedy is to run this check."""
 STEPS_BETWEEN_REPORTS: Final = 1_000_000
 """The number of SQLite VM instructions between progress reports during an integrity check."""
 _OWNED: Final = "typeof(owner) = 'integer' AND typeof(path) = 'text'"
@@ -102,22 +107,24 @@ def check(
     try:
         log = LogReader(log_path)
     except (apsw.Error, OperatorError, UnicodeDecodeError) as e:
-        return [_unreadable(log_path, e, MEND_LOG)]
+        return [_unreadable(log_path, e, "log_corrupt", MEND_LOG)]
     findings: list[FileFinding] = []
     meta: LogMeta | None = None
     try:
         meta = log.meta()
         if meta.generation == 0 and (durable := last_durable(data_dir, claims)):
-            return [FileFinding(str(log_path), EMPTY_LOG.format(durable), MEND_LOG)]
+            return [
+                FileFinding(str(log_path), EMPTY_LOG.format(durable), MEND_LOG, code="log_behind")
+            ]
         path = tree_path(data_dir, meta.generation)
         tree_zxid = _tree_zxid(path, meta)
         if tree_zxid is not None:
             findings += _check_agreement(log, meta, path, tree_zxid, claims)
         findings += _check_live_log(log, meta, tree_zxid, progress)
     except OperatorError as e:
-        findings.append(FileFinding(str(log_path), e.what, _remedy(e, MEND_LOG)))
+        findings.append(_log_finding(log_path, e))
     except (apsw.Error, UnicodeDecodeError) as e:
-        findings.append(_unreadable(log_path, e, MEND_LOG))
+        findings.append(_unreadable(log_path, e, "log_corrupt", MEND_LOG))
     finally:
         log.close()
     if meta is not None:
@@ -146,29 +153,31 @@ def _has_tables(path: Path, vfs: str) -> bool:
         return db.table_exists(None, "meta")
 
 
-def _remedy(error: OperatorError, repair: str) -> str:
-    """Return the error's own remedy, which may lose less than the general `repair` of the file."""
-    if error.mend == formats.MEND_EMPTY:
-        return f"{error.mend}; otherwise {repair}"
-    return error.mend if error.mend and "`zkd check`" not in error.mend else repair
+def _log_finding(path: Path, error: OperatorError) -> FileFinding:
+    """Return the finding for an error of the log. The error's own remedy may lose less than the
+    general repair, so it comes first."""
+    if error.code in _NEED_CHECK or not error.mend:
+        return FileFinding(str(path), error.what, MEND_LOG, "log_corrupt")
+    otherwise = f"; otherwise {MEND_LOG}" if error.code == "log_empty" else ""
+    return FileFinding(str(path), error.what, error.mend + otherwise, error.code)
 
 
 def with_harmless_repair(finding: FileFinding, *, is_running: bool, is_member: bool) -> FileFinding:
     """If a finding's remedy gives up transactions, put the steps that lose nothing before it."""
-    if not finding.mend.endswith((GO_ON, MEND_LOG)):
+    if finding.code not in _LOSSY:
         return finding
     steps = [SAVE_FIRST] * is_running + [SYNC_FIRST] * is_member
     return replace(finding, mend="; failing that, ".join([*steps, finding.mend]))
 
 
-def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
-    """Return the finding for an unreadable file, with the default remedy `mend`. Raises
+def _unreadable(path: Path, error: Exception, code: str, mend: str = "") -> FileFinding:
+    """Return the finding for an unreadable file, with the defaults `code` and `mend`. Raises
     OperatorError if the disk or permissions are the cause: a repair would discard intact data."""
     if isinstance(error, OperatorError):
-        return FileFinding(str(path), error.what, error.mend or mend)
+        return FileFinding(str(path), error.what, error.mend or mend, error.code or code)
     if path.exists() and (refusal := inaccessible(path, error)):
         raise refusal from error
-    return FileFinding(str(path), f"cannot be read: {error}", mend)
+    return FileFinding(str(path), f"cannot be read: {error}", mend, code)
 
 
 def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
@@ -190,11 +199,10 @@ def _check_agreement(
     running server's writes can look like a mismatch."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
-        return [
-            FileFinding(str(path), fault, MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED)
-        ]
+        mend = MEND_OLD_TREE if tree_zxid < meta.purged_to else REPLAYED
+        return [FileFinding(str(path), fault, mend, "tree_behind")]
     reason, _ = missing(meta, log.last(), tree_zxid, claims)
-    return [FileFinding(str(log.path), reason, GO_ON)] if reason else []
+    return [FileFinding(str(log.path), reason, GO_ON, code="log_behind")] if reason else []
 
 
 def _check_live_log(
@@ -207,8 +215,10 @@ def _check_live_log(
     except apsw.CorruptError as e:
         faults = [f"cannot be read: {e}"]
     if faults and tree_zxid is not None and not _damage_after(log, tree_zxid):
-        return [FileFinding(str(log.path), text, IN_TREE) for text in faults]
-    findings = [FileFinding(str(log.path), text, MEND_LOG) for text in faults]
+        return [
+            FileFinding(str(log.path), text, IN_TREE, code="old_log_corrupt") for text in faults
+        ]
+    findings = [FileFinding(str(log.path), text, MEND_LOG, code="log_corrupt") for text in faults]
     meta = log.meta()  # that took a while
     while True:
         try:
@@ -216,12 +226,15 @@ def _check_live_log(
         except LogCorrupt as e:
             meta = log.meta()
             if meta.purged_to <= e.good:
-                mend = GO_ON
+                mend, code = GO_ON, "log_corrupt"
                 if tree_zxid is not None and e.zxid <= tree_zxid:
                     if loss := _damage_after(log, tree_zxid):
-                        return [*findings, FileFinding(str(log.path), loss, mend)]
-                    mend = IN_TREE
-                return [*findings, FileFinding(str(log.path), e.what, mend)]
+                        return [
+                            *findings,
+                            FileFinding(str(log.path), loss, mend, code="log_corrupt"),
+                        ]
+                    mend, code = IN_TREE, "old_log_corrupt"
+                return [*findings, FileFinding(str(log.path), e.what, mend, code)]
 
 
 def _damage_after(log: LogReader, zxid: int) -> str:
@@ -243,7 +256,11 @@ def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFin
     total = end - before
     for done, (zxid, _) in enumerate(log.read(before, end)):
         if not follows(zxid, before):
-            gaps.append(FileFinding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
+            gaps.append(
+                FileFinding(
+                    where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG, code="log_corrupt"
+                )
+            )
         before = zxid
         if done % SLICE == 0:
             progress("log", done, total)
@@ -280,13 +297,13 @@ def check_tree_file(
     structure is checked. The result does not depend on `settings`, which a command may not know."""
     where = str(path)
     if not path.exists():
-        return [FileFinding(where, "is missing")]
+        return [FileFinding(where, "is missing", code="tree_missing")]
     try:
         reader = TreeReader(path, tree_id=tree_id)
     except OperatorError as e:
-        return [FileFinding(where, e.what, _remedy(e, ""))]
+        return [FileFinding(where, e.what, "" if e.code in _NEED_CHECK else e.mend, e.code)]
     except (apsw.Error, UnicodeDecodeError) as e:
-        return [_unreadable(path, e)]
+        return [_unreadable(path, e, "tree_damaged")]
 
     def still_working() -> bool:
         progress("tree", 0, reader.node_count)
@@ -299,10 +316,10 @@ def check_tree_file(
         if contents and not texts:
             texts = wrong_types(reader.db, values=False) or _TreeCheck(reader, progress).run()
     except (apsw.Error, UnicodeDecodeError) as e:
-        texts = [_unreadable(path, e).what]
+        texts = [_unreadable(path, e, "tree_damaged").what]
     finally:
         reader.close()
-    return [FileFinding(where, text) for text in texts]
+    return [FileFinding(where, text, code="tree_damaged") for text in texts]
 
 
 def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:

@@ -121,7 +121,7 @@ def explained(path: Path, mend: str) -> Iterator[None]:
     try:
         yield
     except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError) as e:
-        raise TreeDamaged(f"the file is damaged: {e}", str(path), mend) from e
+        raise TreeDamaged(f"the file is damaged: {e}", str(path), mend, code="file_damaged") from e
     except (apsw.Error, OSError) as e:
         if (refusal := inaccessible(path, e)) is None:
             raise
@@ -243,6 +243,7 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
             "there is no data, and db.autocreate=false prevents starting without data",
             str(data_dir),
             f"restore the data; for a new server, create the file {permit}",
+            code="no_data",
         )
 
 
@@ -280,6 +281,7 @@ def open_tree_writer(log: LogWriter, data_dir: Path, settings: StorageSettings) 
             + (", and no longer starts with the first transaction" if settings.trust_empty else ""),
             str(path),
             f"check whether dataDir has changed; if not, {MEND_TREE}",
+            code="tree_missing",
         )
     main = main_zxid(path, settings.vfs)
     with explained(path, MEND_TREE):
@@ -290,6 +292,7 @@ def open_tree_writer(log: LogWriter, data_dir: Path, settings: StorageSettings) 
             f"this tree does not belong to {log.path}",
             str(path),
             f"use the tree and the log of the same server; failing that, {MEND_TREE}",
+            code="files_mismatch",
         )
     if main is not None and not tree.based <= main <= tree.zxid:
         database.keep_wal(tree.db)  # a checkpoint would mix the two for good
@@ -299,6 +302,7 @@ def open_tree_writer(log: LogWriter, data_dir: Path, settings: StorageSettings) 
             "server was running",
             str(path),
             MEND_WAL,
+            code="files_mismatch",
         )
     return tree
 
@@ -317,7 +321,7 @@ def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | 
             "this is a copy, but dataLogDir contains the log of the original: copy that directory "
             "too"
         )
-        raise TreeDamaged(fault, str(tree.path), mend)
+        raise TreeDamaged(fault, str(tree.path), mend, code="files_mismatch")
     _require_sound(opened, settings, fault, progress)
     opened.notes.append(f"{fault}: the tree is intact, and the log brings it up to date")
 

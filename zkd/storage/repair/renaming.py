@@ -36,6 +36,7 @@ def rename_old_files(folder: Path) -> None:
             str(folder),
             "move the log that you do not want to another directory, together with its -wal file "
             f"and its mark file ({OLD_MARK_NAME} or {MARK_NAME})",
+            code="two_logs",
         )
     for before, after in COMPANIONS:
         (folder / after).unlink(missing_ok=True)  # left by an interrupted renaming

@@ -207,7 +207,7 @@ def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[],
     except OperatorError as error:
         remove_empty(folder)
         what = f"this server's data is not replaced with the leader's data because {error.what}"
-        raise OperatorError(what, error.where, error.mend) from error
+        raise OperatorError(what, error.where, error.mend, code=error.code) from error
     with closing(apsw.Connection(str(path))) as copy:
         copy.pragma("journal_mode", "DELETE")
         put_meta(copy, {identity.META_KEY: identity.read(data_dir).text()})

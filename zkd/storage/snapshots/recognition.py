@@ -45,6 +45,8 @@ _BINARY: Final = "copy or send the original unmodified (curl: --data-binary @FIL
 class NoSnapshot(OperatorError):
     """A file is not a snapshot, or is truncated."""
 
+    code = "no_snapshot"
+
 
 @dataclass(frozen=True, slots=True)
 class SnapshotKind:
@@ -69,6 +71,7 @@ def recognize(head: bytes, where: str) -> SnapshotKind:
                 f"this snapshot has a newer Apache ZooKeeper format ({version})",
                 where,
                 f"this version of zkd reads format {FILE_VERSION}",
+                code="unknown_format",
             )
     if not content:
         raise NoSnapshot(f"this is not a snapshot: the file is empty{packing}", where, _ANOTHER)
@@ -101,7 +104,10 @@ def refuse_cut_off(head: bytes, size: int, where: str) -> None:
 def _cut_off(size: int, wanted: int | None, where: str) -> NoSnapshot:
     of = "" if wanted is None else f" of {wanted}"
     return NoSnapshot(
-        f"this snapshot is incomplete: it has {size}{of} bytes", where, "copy or download it again"
+        f"this snapshot is incomplete: it has {size}{of} bytes",
+        where,
+        "copy or download it again",
+        code="truncated",
     )
 
 
@@ -112,7 +118,10 @@ def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
             return zlib.decompressobj(_GZIP_WINDOW).decompress(head, HEAD_BYTES), " (inside gzip)"
         except zlib.error as error:
             raise NoSnapshot(
-                f"this is a damaged gzip file: {error}", where, "copy or download it again"
+                f"this is a damaged gzip file: {error}",
+                where,
+                "copy or download it again",
+                code="snapshot_damaged",
             ) from None
     if head.startswith(SNAPPY_MAGIC):
         size = int.from_bytes(head[SNAPPY_HEADER_BYTES : SNAPPY_HEADER_BYTES + 4], "big")
@@ -122,9 +131,14 @@ def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
                 return decode_block(block), " (compressed with snappy)"
         except SnappyError as error:
             raise NoSnapshot(
-                f"this is a damaged snappy file: {error}", where, "copy or download it again"
+                f"this is a damaged snappy file: {error}",
+                where,
+                "copy or download it again",
+                code="snapshot_damaged",
             ) from None
-        raise NoSnapshot("this snappy file is incomplete", where, "copy or download it again")
+        raise NoSnapshot(
+            "this snappy file is incomplete", where, "copy or download it again", code="truncated"
+        )
     return head, ""
 
 

@@ -131,14 +131,19 @@ def restore(
                 str(snapshot),
                 f"if a restore created it, `zkd restore --undo {snapshot}` moves the files back; "
                 "otherwise specify the tree-N.db in it",
+                code="no_snapshot",
             )
         newest = log_file.newest_snapshot(snapshot) or log_file.newest_snapshot(snapshot.parent)
         mend = "specify a file in it"
         if newest:
             mend = f"run `zkd import {shlex.quote(str(snapshot))}`, or specify the file: {newest}"
-        raise OperatorError("this is a directory, not a snapshot file", str(snapshot), mend)
+        raise OperatorError(
+            "this is a directory, not a snapshot file", str(snapshot), mend, code="no_snapshot"
+        )
     if not snapshot.is_file():
-        raise OperatorError("there is no such snapshot", str(snapshot), "see `zkd snapshot`")
+        raise OperatorError(
+            "there is no such snapshot", str(snapshot), "see `zkd snapshot`", code="not_found"
+        )
     for folder in (data_dir, log_dir):
         make_folder(folder)
     with locked(data_dir, log_dir), ExitStack() as stack:
@@ -296,7 +301,10 @@ def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
             raise OperatorError(
-                "this directory contains Apache ZooKeeper data", str(old), "choose another dataDir"
+                "this directory contains Apache ZooKeeper data",
+                str(old),
+                "choose another dataDir",
+                code="apache_data",
             )
     files = files_of(data_dir) + files_of(log_dir)
     if files and existing is ExistingData.REFUSE:
@@ -305,6 +313,7 @@ def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
             str(files[0]),
             "--keep-log rebuilds the tree from the snapshot and replays this server's log; "
             "--replace replaces the data (the old data is moved aside)",
+            code="data_exists",
         )
 
 
@@ -323,7 +332,9 @@ def _check(
     findings = check_tree_file(path, tree_id, settings.tree, progress)
     if findings:
         listed = "; ".join(finding.what for finding in findings[:FINDINGS_SHOWN])
-        raise OperatorError(f"{text}: {listed}", str(path), "use another snapshot")
+        raise OperatorError(
+            f"{text}: {listed}", str(path), "use another snapshot", code="snapshot_damaged"
+        )
 
 
 class RestoreJob:
@@ -473,7 +484,7 @@ class RestoreJob:
     def _log_to_keep(self) -> Path:
         path = find_log(self.log_dir)
         if not path.exists():
-            raise OperatorError("there is no log to keep", str(path), MEND_LOG)
+            raise OperatorError("there is no log to keep", str(path), MEND_LOG, code="log_missing")
         return path
 
     def fitting_log(self) -> int:
@@ -515,6 +526,7 @@ class RestoreJob:
                 f"is at 0x{zxid:x}: the log cannot continue from there",
                 where,
                 "use a snapshot within the range of the log, or --replace",
+                code="log_gap",
             )
         if log.meta().id == self.reader.id:  # a copy of the directories has that ID too
             if not self.reader.digest or _digest_in(log, zxid) in (None, self.reader.digest):
@@ -580,6 +592,7 @@ def _unidentified(log: LogReader) -> OperatorError:
         "this snapshot cannot be identified as part of this server's history",
         str(log.path),
         "use a snapshot of this server, or --replace",
+        code="other_history",
     )
 
 

@@ -111,6 +111,7 @@ def require_related(
             f"{present}",
             where,
             f"nothing was changed; check both IDs, and add {option} if this is intended",
+            code="other_ensemble",
         )
 
 
@@ -161,6 +162,7 @@ def _tree_of(plain: Path, path: Path) -> TreeReader:
             str(path),
             f"this version reads format {formats.TREE} and earlier: restore it with the later "
             "version, or take the snapshot there with `zkd snapshot --format apache`",
+            code="unknown_format",
         )
     return TreeReader(plain)
 
@@ -175,7 +177,10 @@ def _converted(path: Path, scratch: Path, settings: TreeSettings | None) -> Iter
             tree = write_tree_file(path, folder, settings or TreeSettings(), log_follows=False)
         except snapshot_file.EndsTooEarly as error:
             raise NoSnapshot(
-                "this snapshot is incomplete", error.where, "copy or download it again"
+                "this snapshot is incomplete",
+                error.where,
+                "copy or download it again",
+                code="truncated",
             ) from error
         with closing(TreeReader(tree)) as reader:
             yield reader
@@ -192,10 +197,14 @@ def _unpack(path: Path, plain: Path) -> None:
             "this snapshot is incomplete: the end of the gzip stream is missing",
             str(path),
             "copy or download it again",
+            code="truncated",
         ) from e
     except (OSError, SnappyError, zlib.error) as e:
         raise OperatorError(
-            f"the snapshot cannot be decompressed: {e}", str(path), "use another snapshot"
+            f"the snapshot cannot be decompressed: {e}",
+            str(path),
+            "use another snapshot",
+            code="snapshot_damaged",
         ) from e
 
 

@@ -78,7 +78,10 @@ def undo(
     for directory in (data_dir, log_dir):
         if not directory.is_dir():
             raise OperatorError(
-                "there is no such directory", str(directory), "specify the server's dataDir"
+                "there is no such directory",
+                str(directory),
+                "specify the server's dataDir",
+                code="directory_missing",
             )
     folders = Folders(data_dir, log_dir)
     renewal = renewal or Renewal()
@@ -132,14 +135,19 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
                 what = "the last restore found no log to save, so it cannot be undone"
                 again = "run `zkd restore FILE CONFIG --replace` with the tree-N.db there"
                 older = f"; for older data, {mend}" if known else ""
-                raise OperatorError(what, str(folders.data / name), again + older)
-        raise OperatorError("there is no restore to undo", str(folders.log), mend)
+                raise OperatorError(
+                    what, str(folders.data / name), again + older, code="log_missing"
+                )
+        raise OperatorError(
+            "there is no restore to undo", str(folders.log), mend, code="no_restore"
+        )
     beside = {directory.resolve() for directory in folders.all}
     if folder.name not in (*replaced, *undone) or folder.resolve().parent not in beside:
         raise OperatorError(
             "this directory does not contain a log saved by a restore of this server",
             str(folder),
             mend,
+            code="no_restore",
         )
     return folder.name
 

@@ -96,7 +96,9 @@ class GenerationWriter:
                 self._batch(batch)
             except apsw.ConstraintError as e:
                 where = f"between {batch[0][0]} and {batch[-1][0]}"
-                raise OperatorError("a path occurs twice", where, "the source is damaged") from e
+                raise OperatorError(
+                    "a path occurs twice", where, "the source is damaged", code="file_damaged"
+                ) from e
             count += len(batch)
         return count
 
@@ -175,7 +177,10 @@ class GenerationWriter:
                 row: Any = self.db.execute(find, split(path)).fetchone()
                 if row is None:
                     raise OperatorError(
-                        f"znodes without a parent: {parent} is missing", "", "the source is damaged"
+                        f"znodes without a parent: {parent} is missing",
+                        "",
+                        "the source is damaged",
+                        code="file_damaged",
                     )
                 (old,) = row
                 raw = old[:56] + children.to_bytes(4, "big") + old[60:]

@@ -119,6 +119,7 @@ def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
             str(folder),
             "free disk space and restart the server; until then it keeps using the old format, "
             "in which a large file does not shrink",
+            code="disk_full",
         )
     return inaccessible(tree.path, error) or OperatorError(
         f"the tree cannot be written in storage format {formats.TREE}: {error}",

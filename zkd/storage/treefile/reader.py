@@ -102,6 +102,7 @@ class TreeReader:
                 "this tree belongs to another log",
                 str(path),
                 "use the tree and the log of the same server, or restore a snapshot",
+                code="files_mismatch",
             )
 
     def _read_meta(self) -> None:

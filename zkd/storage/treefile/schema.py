@@ -87,11 +87,13 @@ def require(db: apsw.Connection, tables: str, path: Path) -> None:
                 "this tree comes from a history that omits values (history.omit)",
                 str(path),
                 "use a snapshot or a backup, or restore from the history with --path or --live",
+                code="values_omitted",
             )
         raise TreeDamaged(
             "the tables do not match this version of zkd",
             str(path),
             "see `zkd check`; `zkd restore SNAPSHOT` repairs it (docs/repair.md)",
+            code="wrong_tables",
         )
 
 
@@ -118,7 +120,12 @@ class TreeMeta:
         if form is None or not isinstance(values.get("id"), bytes):
             what, mend = formats.refusal(values, formats.TREES)
             mend += ", or `zkd restore SNAPSHOT --keep-log` (docs/repair.md)"
-            raise TreeDamaged(f"not a readable tree: {what}", str(path), mend)
+            raise TreeDamaged(
+                f"not a readable tree: {what}",
+                str(path),
+                mend,
+                code="unknown_format" if "format" in values else "",
+            )
         if not (may_lack_values and db.table_exists(None, OMITTED)):
             require(db, form.tables, path)
         names = ("generation", "zxid", "digest", "node_count", "data_bytes")
@@ -129,6 +136,7 @@ class TreeMeta:
                 "the meta table is damaged",
                 str(path),
                 "run `zkd restore SNAPSHOT --keep-log` (docs/repair.md)",
+                code="meta_damaged",
             )
         generation, zxid, digest, node_count, data_bytes = numbers
         fuzzy_upto: int = values.get("fuzzy_upto", 0)

@@ -120,7 +120,8 @@ class LogMeta:
         form = formats.LOGS.get(values.get("format", 0))  # type: ignore[arg-type]
         if form is None or not isinstance(values.get("id"), bytes):
             what, mend = formats.refusal(values, formats.LOGS)
-            raise OperatorError(f"not a readable log: {what}", str(path), mend)
+            code = "unknown_format" if "format" in values else "log_empty"
+            raise OperatorError(f"not a readable log: {what}", str(path), mend, code=code)
         require(db, form.tables, path)
         numbers = [k for k in values if k in known or KEY.fullmatch(str(k))]
         if not all(isinstance(values[k], int) for k in numbers if k != "id"):
@@ -128,6 +129,7 @@ class LogMeta:
                 "the meta table is damaged",
                 str(path),
                 "run `zkd restore SNAPSHOT --replace` (docs/repair.md)",
+                code="meta_damaged",
             )
         return cls(**known)  # type: ignore[arg-type]
 

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
 from zkd.config.kinds import BYTES, MIB
 from zkd.telemetry.logs.format import LEVELS, as_json, as_text
@@ -61,10 +61,12 @@ def read_settings(path: Path) -> LogSettings:
         content = yaml.safe_load(text)
     except yaml.MarkedYAMLError as error:
         where = f"{path}:{error.problem_mark.line + 1}" if error.problem_mark else str(path)
-        raise OperatorError(f"is not valid YAML: {error.problem}", where) from error
+        raise OperatorError(
+            f"is not valid YAML: {error.problem}", where, code="invalid_yaml"
+        ) from error
     except yaml.YAMLError as error:
         what = f"is not valid YAML: {str(error).splitlines()[0]}"
-        raise OperatorError(what, str(path)) from error
+        raise OperatorError(what, str(path), code="invalid_yaml") from error
     return parse_settings({} if content is None else content, str(path))
 
 
@@ -73,10 +75,12 @@ def parse_settings(content: Any, where: str) -> LogSettings:
     top = _mapping(content, where, "the file", {"level", "levels", "outputs", "rate"})
     levels = top.get("levels") or {}
     if not isinstance(levels, dict):
-        raise OperatorError("levels is not a mapping of names to levels", where)
+        raise OperatorError(
+            "levels is not a mapping of names to levels", where, code="invalid_value"
+        )
     outputs = top.get("outputs", [{}])
     if not isinstance(outputs, list):
-        raise OperatorError("outputs is not a list", where)
+        raise OperatorError("outputs is not a list", where, code="invalid_value")
     return LogSettings(
         level=_level(top.get("level", "info"), where, "level"),
         levels={
@@ -93,19 +97,23 @@ def _output(content: Any, where: str, number: int) -> Output:
     to = str(given.get("to", "stderr"))
     if to not in (*_STREAMS, "file", "syslog", "journald"):
         known = "stderr, stdout, file, syslog or journald"
-        raise OperatorError(f"{name}: to: {to} is not {known}", where)
+        raise OperatorError(f"{name}: to: {to} is not {known}", where, code="invalid_value")
     form = str(given.get("format", "text"))
     if form not in ("text", "json"):
-        raise OperatorError(f"{name}: format: {form} is neither text nor json", where)
+        raise OperatorError(
+            f"{name}: format: {form} is neither text nor json", where, code="invalid_value"
+        )
     if to == "file" and not given.get("path"):
-        raise OperatorError(f"{name}: a file needs a path", where)
+        raise OperatorError(f"{name}: a file needs a path", where, code="missing_key")
     try:
         size = BYTES.read(str(given.get("size", _SIZE))).value
     except ValueError as error:
-        raise OperatorError(f"{name}: size: {error}", where) from error
+        raise OperatorError(f"{name}: size: {error}", where, code="invalid_value") from error
     priorities = given.get("priorities", "auto")
     if priorities not in (True, False, "auto"):
-        raise OperatorError(f"{name}: priorities: {priorities} is not yes, no or auto", where)
+        raise OperatorError(
+            f"{name}: priorities: {priorities} is not yes, no or auto", where, code="invalid_value"
+        )
     return Output(
         to=to,
         format=form,
@@ -121,11 +129,11 @@ def _output(content: Any, where: str, number: int) -> Output:
 
 def _mapping(content: Any, where: str, name: str, known: frozenset[str] | set[str]) -> Any:
     if not isinstance(content, dict):
-        raise OperatorError(f"{name} is not a mapping", where)
+        raise OperatorError(f"{name} is not a mapping", where, code="invalid_value")
     for key in content:
         if key not in known:
             mend = f"valid keys are {', '.join(sorted(known))}"
-            raise OperatorError(f"{name}: unknown key {key}", where, mend)
+            raise OperatorError(f"{name}: unknown key {key}", where, mend, code="unknown_key")
     return content
 
 
@@ -133,17 +141,26 @@ def _level(name: Any, where: str, key: str) -> int:
     level = LEVELS.get(str(name).lower())
     if level is None:
         what = f"{key} has no value" if name is None else f"{key}: {name} is not a level"
-        raise OperatorError(what, where, f"valid values are {', '.join(LEVELS)}")
+        raise OperatorError(
+            what, where, f"valid values are {', '.join(LEVELS)}", code="invalid_value"
+        )
     return level
 
 
 def _number(value: Any, where: str, key: str) -> int:
     if value is None:
-        raise OperatorError(f"{key} has no value", where, "specify an integer, or remove the key")
+        raise OperatorError(
+            f"{key} has no value",
+            where,
+            "specify an integer, or remove the key",
+            code="invalid_value",
+        )
     if isinstance(value, str) and value.isascii() and value.strip().isdigit():
         return int(value)
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-        raise OperatorError(f"{key}: {value} is not a non-negative integer", where)
+        raise OperatorError(
+            f"{key}: {value} is not a non-negative integer", where, code="invalid_value"
+        )
     return value
 
 
@@ -182,7 +199,10 @@ def _log_file(output: Output, server: str) -> Iterator[Path]:
     except OSError as error:
         mend = "correct the path in the log configuration file, or the permissions of the directory"
         raise OperatorError(
-            f"the log file cannot be opened: {error.strerror}", str(path), mend
+            f"the log file cannot be opened: {error.strerror}",
+            str(path),
+            mend,
+            code=system_code(error),
         ) from error
 
 

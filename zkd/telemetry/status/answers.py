@@ -11,13 +11,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NotRequired, Self, TypedDict
 
+from zkd.telemetry.status.reasons import STALE, Reason, received
+
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
-OLD_READS: Final = "new connections are refused; clients that still read: "
-STALE: Final = "its data is older than observer.maxStaleness"
-"""The hindrance of an observer that has a role, and refuses all clients even so."""
-TREE_FULL: Final = "the tree has no room to grow"
-"""The beginning of the complaint of a server that refuses growth."""
 
 
 class ConnectionStats(TypedDict):
@@ -106,6 +103,8 @@ class Peer(TypedDict):
     read_only: bool
     hindrance: NotRequired[str]
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""
+    hindrance_code: NotRequired[str]
+    """The code of `hindrance`. zkd 1.1 and earlier do not send it."""
     full_member: NotRequired[int]
     """While growth is refused: the ID of the server whose volume the tree has filled."""
     zxid: int
@@ -196,18 +195,26 @@ class Gathered:
         return [frontend for frontend in self.frontends if frontend is not None]
 
     @property
-    def complaints(self) -> list[str]:
+    def complaints(self) -> list[Reason]:
         """The problems that must be visible without the metrics; `srvr` has a line for each."""
-        refused = any(frontend.get("reload_refused") for frontend in self.answered)
-        texts = ["the last reload was refused: see reload.refused in the log"] if refused else []
+        found = []
+        if any(frontend.get("reload_refused") for frontend in self.answered):
+            text = "the last reload was refused: see reload.refused in the log"
+            found.append(Reason("reload_refused", text))
         if self.peer is not None and (member := self.peer.get("full_member")) is not None:
             who = "this server" if self.peer["mode"] == "standalone" else f"server {member}"
-            texts.append(f"{TREE_FULL} on the disk of {who}")
-        return texts
+            found.append(Reason("tree_full", f"the tree has no room to grow on the disk of {who}"))
+        return found
+
+    @property
+    def hindrance(self) -> Reason:
+        """Why writes wait or no client is served, if the peer knows a reason."""
+        peer: Mapping[str, Any] = self.peer or {}
+        return received(peer.get("hindrance", ""), peer.get("hindrance_code"))
 
     @property
     def is_stale(self) -> bool:
-        return self.peer is not None and self.peer.get("hindrance") == STALE
+        return self.hindrance.code == STALE.code
 
     @property
     def kept(self) -> int:
@@ -217,7 +224,8 @@ class Gathered:
     @property
     def old_reads(self) -> str:
         """A note on the clients that a server without a leader still answers, if it has any."""
-        return f"{OLD_READS}{self.kept}" if self.kept else ""
+        text = f"new connections are refused; clients that still read: {self.kept}"
+        return text if self.kept else ""
 
     @property
     def connections(self) -> list[ConnectionStats]:

@@ -22,6 +22,7 @@ from zkd.base.jute.names import op_name
 from zkd.telemetry.logs.event_feed import COUNTED, KINDS
 from zkd.telemetry.logs.event_file import FILE_NAME
 from zkd.telemetry.status.clocks import STEP_MS
+from zkd.zab.faults import CLOSED, LEADER_CLOSED, PEER_CLOSED
 
 STORM_GAP_MS: Final = 5000
 """Repetitions of an event that are at most this far apart become one counted event."""
@@ -118,7 +119,7 @@ _STORMS_WITHOUT_PATHS: Final = {
     "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op}",
 }
 _LOST: Final = (
-    (re.compile(r"\[Errno (32|103|104)\] .*|the (peer|leader) has closed the connection|closed"),
+    (re.compile(rf"\[Errno (32|103|104)\] .*|{PEER_CLOSED}|{LEADER_CLOSED}|{CLOSED}"),
      "is gone or has closed the connection"),
     (re.compile(r"\[Errno (101|110|112|113)\] .*"), "is gone or cannot be reached"),
 )  # fmt: skip

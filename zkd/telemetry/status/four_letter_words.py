@@ -38,6 +38,16 @@ from zkd.telemetry.status.answers import (
     SessionExpiry,
 )
 from zkd.telemetry.status.environment import environment, full_version
+from zkd.telemetry.status.reasons import (
+    KEPT,
+    NO_LEADER,
+    NO_REASON,
+    PROBLEM,
+    REASON,
+    WRITES_WAIT,
+    Reason,
+    as_lines,
+)
 
 if TYPE_CHECKING:
     from zkd.base.bus.queries import Part
@@ -50,12 +60,9 @@ Line = str | tuple[str, str]
 
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
 
-REASON: Final = "Reason: "
-WRITES_WAIT: Final = "Writes wait: "
 HOLDS: Final = "Last transaction: "
 REGION: Final = "Region: "
 DATA_AGE: Final = "Data age: "
-PROBLEM: Final = "Problem: "
 """How the lines begin that only zkd has; `zkd status` reads them."""
 
 CONNECTION_BUCKET_MS = 10_000
@@ -139,9 +146,7 @@ def render(
             return b"null"
         return b"ro" if peer["read_only"] else b"rw"
     if peer is None or not peer["serving"] or (gathered.is_stale and word in ("srvr", "stat")):
-        reads = f"; {gathered.old_reads}" if gathered.old_reads else ""
-        why = [line + reads for line in _why_not_serving(peer)]
-        reason = [*why, *_holds(peer)] if word in ("srvr", "stat") else []
+        reason = [*_reason_lines(gathered), *_holds(peer)] if word in ("srvr", "stat") else []
         return _text([NOT_SERVING, *reason, *_missing(gathered)])
     if word == "mntr":
         return _text(_mntr(gathered, named=not stranger or config.metrics_top_public))
@@ -167,16 +172,23 @@ def _missing(gathered: Gathered) -> list[str]:
     return [f"{name} did not answer in time" for name in gathered.missing]
 
 
-def _why_not_serving(peer: Peer | None) -> list[str]:
-    """The reason in a line of its own, where there is one that the operator can act on."""
-    if peer is None:
-        return []
-    if hindrance := peer.get("hindrance"):
-        return [f"{REASON}{hindrance}"]
-    state = peer.get("state", "")
+def _reason_lines(gathered: Gathered) -> list[str]:
+    """Return the lines that say why the server does not serve, and who still reads old data."""
+    code, text = reason = _why_not_serving(gathered)
+    if not text or not gathered.kept:
+        return as_lines(REASON, reason)
+    noted = Reason(code, f"{text}; {gathered.old_reads}")
+    return [*as_lines(REASON, noted), f"{KEPT}{gathered.kept}"]
+
+
+def _why_not_serving(gathered: Gathered) -> Reason:
+    if gathered.peer is None or gathered.hindrance.text:
+        return gathered.hindrance
+    if not (state := gathered.peer.get("state", "")):
+        return NO_REASON
     if state.startswith("looking"):
-        return [f"{REASON}no leader: a quorum of the voting servers must be running"]
-    return [f"{REASON}it takes over the leader's data ({state})"] if state else []
+        return NO_LEADER
+    return Reason("synchronizing", f"it takes over the leader's data ({state})")
 
 
 def _holds(peer: Peer | None) -> list[str]:
@@ -192,20 +204,19 @@ def _holds(peer: Peer | None) -> list[str]:
     return lines
 
 
-def _writes(peer: Peer) -> list[str]:
-    """A last line of `srvr` and `stat` while writes wait."""
-    hindrance = peer.get("hindrance")
-    return [f"{WRITES_WAIT}{hindrance}"] if hindrance else []
+def _writes(gathered: Gathered) -> list[str]:
+    """Return the last lines of `srvr` and `stat` while writes wait."""
+    return as_lines(WRITES_WAIT, gathered.hindrance)
 
 
 def _server(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
-    lines = [*_version_lines(peer), *_statistics(gathered, peer), *_writes(peer)]
-    return lines + [f"{PROBLEM}{text}" for text in gathered.complaints]
+    lines = [*_version_lines(peer), *_statistics(gathered, peer), *_writes(gathered)]
+    return lines + [line for reason in gathered.complaints for line in as_lines(PROBLEM, reason)]
 
 
 def _stat(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     clients = [_connection_line(c, brief=True) for c in gathered.connections]
-    statistics = [*_statistics(gathered, peer), *_writes(peer)]
+    statistics = [*_statistics(gathered, peer), *_writes(gathered)]
     return [*_version_lines(peer), "Clients:", *clients, "", *statistics]
 
 

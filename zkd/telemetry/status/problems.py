@@ -13,10 +13,10 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.units import duration, size
-from zkd.telemetry.status.answers import OLD_READS, STALE, TREE_FULL
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.health import LAG_MAX
+from zkd.telemetry.status.reasons import NO_REASON, STALE, Reason
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.answers import Gathered
@@ -108,14 +108,14 @@ class Symptoms:
     serving: bool = True
     role: str = ""
     disk_full: bool = False
-    reason: str = ""
+    reason: Reason = NO_REASON
     """Why the server does not answer, does not serve, or makes writes wait."""
     kept: int = 0
     """The clients that still read old data while the server has no leader."""
     uptime_ms: float | None = None
     silent: Sequence[str] = ()
     """The names of the processes that did not answer."""
-    complaints: Sequence[str] = ()
+    complaints: Sequence[Reason] = ()
     """The problems that the server itself states in `srvr`."""
     metrics: Mapping[str, Any] = field(default_factory=dict)
     """A merged dump of the metrics, or the numbers of `mntr` by their names without `zk_`."""
@@ -137,7 +137,7 @@ class Symptoms:
             serving=peer.get("serving", True),
             role=peer.get("mode", ""),
             disk_full=state.storage is not None and state.storage["full"],
-            reason=peer.get("hindrance", ""),
+            reason=state.hindrance,
             kept=state.kept,
             uptime_ms=peer.get("uptime_ms"),
             silent=state.missing,
@@ -155,7 +155,7 @@ def problems(symptoms: Symptoms) -> list[Problem]:
 
 
 def _of_service(seen: Symptoms) -> Iterator[Problem]:
-    because = f": {seen.reason}." if seen.reason else "."
+    because = f": {seen.reason.text}." if seen.reason.text else "."
     if not seen.answers:
         action = "Start it, and check its log if it stops again."
         text = f"This server is not responding{because}"
@@ -165,7 +165,7 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
         text = _outage(seen, because)
         yield Problem(CRITICAL, "no_leader", text, action, "quorum-loss", None, since_ms)
-    elif seen.reason == STALE:
+    elif seen.reason.code == STALE.code:
         text = f"This server refuses all clients{because}"
         action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
         yield Problem(CRITICAL, "not_serving", text, action, None)
@@ -173,7 +173,7 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         text = f"This server is not serving clients yet{because}"
         action = "Wait while it loads or copies the data; the log shows the progress."
         yield Problem(CRITICAL, "not_serving", text, action, "slow-start")
-    elif seen.reason and not seen.disk_full:
+    elif seen.reason.text and not seen.disk_full:
         yield Problem(
             CRITICAL, "writes_wait", f"Writes are blocked{because}", "Check the log.", "slow-writes"
         )
@@ -184,8 +184,8 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         text = f"{', '.join(seen.silent)} did not respond in time."
         action = "Check this machine's load and memory, and the log."
         yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
-    for complaint in seen.complaints:
-        if complaint.startswith(TREE_FULL):
+    for code, complaint in seen.complaints:
+        if code == "tree_full":
             text = f"{complaint.capitalize()}, so adding data fails."
             yield Problem(
                 CRITICAL, "tree_full", text, "Delete znodes, or add disk space.", "disk-full"
@@ -199,7 +199,7 @@ def _outage(seen: Symptoms, because: str) -> str:
     """Say what the clients of a server without a leader get, and which voters are missing."""
     if seen.role == "read-only":
         service = "serves only reads, to clients that allow read-only mode"
-    elif seen.kept or OLD_READS in seen.reason:
+    elif seen.kept:
         service = "refuses new clients; connected clients can only read old data"
     else:
         service = "serves no clients"

@@ -38,7 +38,7 @@ from zkd.base.jute.quorum import (
 )
 from zkd.config.servers import OBSERVER, ServerLine
 from zkd.zab.electing.votes import ServerState, Vote
-from zkd.zab.faults import Diverged, DriverFault, PeerFault
+from zkd.zab.faults import LEADER_CLOSED, Diverged, DriverFault, PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.identities import statement
 from zkd.zab.inputs import TXN_ZXID, Txn
@@ -558,7 +558,7 @@ class Learner:
         reports, master = self.reports, self.master
         if conn == self.conn:
             self.conn = None
-            self.leave(reason or "the leader has closed the connection")
+            self.leave(reason or LEADER_CLOSED)
         elif reports is not None and conn == reports.side:
             reports.disconnected()
         elif master is not None:

@@ -92,12 +92,12 @@ def test_a_server_from_before_reconfiguration_says_only_its_sid() -> None:
 @pytest.mark.parametrize(
     ("raw", "why"),
     [
-        (b"PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n", "a PROXY protocol header"),
-        (b"\r\n\r\n\0\r\nQUIT\n", "a PROXY protocol header"),
-        (b"GET / HTTP/1.1\r\n", "text that begins with 'GET / HT'"),
-        (b"\x16\x03\x01\x02\x00\x01\x00\x01", "a TLS handshake"),
+        (b"PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n", "PROXY [^T]"),
+        (b"\r\n\r\n\0\r\nQUIT\n", "PROXY"),
+        (b"GET / HTTP/1.1\r\n", "'GET / HT'"),
+        (b"\x16\x03\x01\x02\x00\x01\x00\x01", "TLS"),
         (struct.pack(">q", -1), "version -1"),
-        (struct.pack(">q", -(1 << 63)), "unknown version"),
+        (struct.pack(">q", -(1 << 63)), f"version {-(1 << 63)}"),
         (struct.pack(">qqi", -65536, 1, 0), "0 bytes"),
         (struct.pack(">qqi", -65536, 1, -1), "-1 bytes"),
         (struct.pack(">qqi", -65536, 1, 2049), "2049 bytes"),

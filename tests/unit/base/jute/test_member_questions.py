@@ -15,7 +15,7 @@ from zkd.base.jute.member_questions import Frame, FrameDecoder, Question, Silenc
 
 def test_a_greeting_is_neither_a_server_id_nor_a_version_of_the_election() -> None:
     greeting = wire.encode_greeting(7)
-    with pytest.raises(Malformed, match="unknown version"):
+    with pytest.raises(Malformed, match=r"version -\d+"):
         election.read_initial(greeting)
     assert wire.read_greeting(greeting[:-1]) is None
     assert wire.read_greeting(greeting + b"more") == (election.Initial(7), 16)
@@ -38,11 +38,11 @@ def test_a_silence_stays_one_line_of_text() -> None:
 
 
 def test_too_large_bodies_are_refused_by_their_limit() -> None:
-    with pytest.raises(ValueError, match=f"limit of {wire.QUESTION_BYTES_MAX}"):
+    with pytest.raises(ValueError, match=str(wire.QUESTION_BYTES_MAX)):
         wire.pack_question("t", random.Random(1).randbytes(wire.QUESTION_BYTES_MAX).hex())
-    with pytest.raises(ValueError, match=f"limit of {wire.JSON_BYTES_MAX}"):
+    with pytest.raises(ValueError, match=str(wire.JSON_BYTES_MAX)):
         wire.pack_answer("a" * wire.JSON_BYTES_MAX)
-    with pytest.raises(Malformed, match=f"limit of {wire.JSON_BYTES_MAX}"):
+    with pytest.raises(Malformed, match=str(wire.JSON_BYTES_MAX)):
         wire.read_answer(b"\1" + zlib.compress(b" " * wire.JSON_BYTES_MAX + b"{}", 1))
 
 

@@ -177,13 +177,13 @@ HUGE = (0).to_bytes(4, "big") + bytes(8)
 @pytest.mark.parametrize(
     ("raw", "why"),
     [
-        (HUGE + (DEFAULT_LIMIT + 1).to_bytes(4, "big"), "2097151 bytes of data"),
-        (HUGE + b"\x7f\xff\xff\xff", "2147483647 bytes of data"),
-        (HUGE + b"\xff\xff\xff\xfe", "-2 bytes of data"),
+        (HUGE + (DEFAULT_LIMIT + 1).to_bytes(4, "big"), "2097151 bytes"),
+        (HUGE + b"\x7f\xff\xff\xff", "2147483647 bytes"),
+        (HUGE + b"\xff\xff\xff\xfe", "-2 bytes"),
         (quorum.encode(1, 1)[:-4] + b"\x7f\xff\xff\xff", "2147483647 identities"),
         (quorum.encode(1, 1)[:-4] + b"\0\0\0\1\x7f\xff\xff\xff" + bytes(4), "2147483647 bytes"),
         (quorum.encode(1, 1)[:-4] + b"\0\0\0\1\xff\xff\xff\xfe" + bytes(4), "-2 bytes"),
-        (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "not a ZooKeeper server"),
+        (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "ZooKeeper"),
     ],
 )
 def test_a_huge_length_is_refused_before_its_bytes_come(raw: bytes, why: str) -> None:

@@ -168,7 +168,7 @@ def test_a_record_is_a_value() -> None:
     assert one != records.CheckVersionRequest("/a", 3)
     assert len({one, records.DeleteRequest("/a", 3)}) == 1
     assert repr(one) == "DeleteRequest(path='/a', version=3)"
-    with pytest.raises(AttributeError, match="cannot set version"):
+    with pytest.raises(AttributeError, match="version"):
         one.version = 4  # type: ignore[misc]
 
 

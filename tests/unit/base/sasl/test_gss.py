@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.harness import kerberos
+from tests.harness.errors import raises
 from tests.harness.kerberos import REALM, Realm, environment
-from zkd.base.errors import OperatorError
 from zkd.base.sasl.gss import GssClient, GssServer, KerberosLogin, default_realm
 from zkd.base.sasl.mechanism import SaslFailed
 
@@ -68,9 +68,9 @@ def test_a_service_that_the_realm_does_not_know(ann: KerberosLogin) -> None:
 
 
 def test_a_key_table_without_the_key_is_told(realm: Realm, ann: KerberosLogin) -> None:
-    with pytest.raises(OperatorError, match=r"credentials .*\beve\b"):
+    with raises("no_credentials", " eve"):
         GssServer(KerberosLogin(ann.keytab, "eve"))
-    with pytest.raises(OperatorError, match="any principal"):
+    with raises("no_credentials", realm.folder / "missing"):
         GssServer(KerberosLogin(Path(realm.folder / "missing")))
 
 

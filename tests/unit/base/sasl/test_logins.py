@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.sasl import jaas, users
 from zkd.base.sasl.digest import CLIENTS, SERVERS, keys
 from zkd.base.sasl.gss import KerberosLogin
@@ -74,17 +74,17 @@ def test_a_jaas_file(jaas_file: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "line", "what"),
     [
-        ("Server {\n a.b.C required\n user_x=/etc/x;\n};", 3, "quote paths"),
+        ("Server {\n a.b.C required\n user_x=/etc/x;\n};", 3, "slash"),
         ("Server {\n a.b.C wanted x=1;\n};", 2, "required"),
-        ("Server {\n a.b.C required x=1\n};", 3, "an option"),
-        ("Server {\n a.b.C required x=1;\n}", 3, "expected ';'"),
-        ('Server {\n a.b.C required x="${my.property}";\n};', 2, "Java property"),
-        ("Server {};\nServer {};", 2, "twice"),
-        ('Server {\n a.b.C required x="1;\n};', 2, "quote paths"),
+        ("Server {\n a.b.C required x=1\n};", 3, "'}'"),
+        ("Server {\n a.b.C required x=1;\n}", 3, "';'"),
+        ('Server {\n a.b.C required x="${my.property}";\n};', 2, "Java"),
+        ("Twice {};\nTwice {};", 2, "Twice"),
+        ('Server {\n a.b.C required x="1;\n};', 2, "quote"),
     ],
 )
 def test_a_jaas_file_that_is_wrong_is_told_with_its_line(text: str, line: int, what: str) -> None:
-    with pytest.raises(OperatorError, match=what) as told:
+    with raises("invalid_jaas", what) as told:
         jaas.parse(text, "jaas.conf")
     assert told.value.where == f"jaas.conf:{line}"
 
@@ -121,13 +121,13 @@ def test_changes_of_users_print_json(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "what"),
     [
-        ("ann: secret", "may contain only"),
-        ("clients: [ann]", "names with passwords"),
-        ("clients: {ann: secret}", "neither a quoted password"),
-        ("clients: {ann: {password: 123}}", "neither a quoted password"),
-        ("clients: {ann: {ha1: abc}}", "neither a quoted password"),
-        ("servers: {}\nlogin: ann", "not listed under servers"),
-        ("clients: {ann: {password: 'secret}}", "not valid YAML"),
+        ("ann: secret", "unknown_key clients servers login"),
+        ("clients: [ann]", "invalid_value clients"),
+        ("clients: {ann: secret}", "no_password ann"),
+        ("clients: {ann: {password: 123}}", "no_password ann"),
+        ("clients: {ann: {ha1: abc}}", "no_password ann"),
+        ("servers: {}\nlogin: ann", "unknown_user ann servers"),
+        ("clients: {ann: {password: 'secret}}", "invalid_yaml"),
     ],
 )
 def test_a_users_file_that_is_wrong_is_told_without_its_secrets(
@@ -135,7 +135,7 @@ def test_a_users_file_that_is_wrong_is_told_without_its_secrets(
 ) -> None:
     path = tmp_path / "users.yaml"
     path.write_text(text)
-    with pytest.raises(OperatorError, match=what) as told:
+    with raises(*what.split()) as told:
         users.read(path)
     assert "secret" not in str(told.value)
 

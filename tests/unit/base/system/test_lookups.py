@@ -111,7 +111,7 @@ def test_the_number_of_lookups_is_limited(dns: Dns, monkeypatch: pytest.MonkeyPa
     dns.silent = {"other"}
     with pytest.raises(TimeoutError):
         asyncio.run(asyncio.wait_for(lookups.resolve("other"), 0.01))
-    with pytest.raises(socket.gaierror, match="too many names"):
+    with pytest.raises(socket.gaierror, match=f"Errno {socket.EAI_AGAIN}"):
         hosts("zk1")
 
 

@@ -10,6 +10,7 @@ import re
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import jaas, users
@@ -53,7 +54,7 @@ def test_a_password(saved):
 
 @pytest.mark.parametrize("text", ["", "\n", "\nlate\n"])
 def test_an_empty_password_file_is_an_error(saved, text):
-    with pytest.raises(OperatorError, match=r"file: .*no password"):
+    with raises("no_password", "file"):
         textfiles.password(saved(text))
 
 
@@ -91,11 +92,11 @@ def test_the_log_settings(saved):
 
 @pytest.mark.parametrize(
     ("text", "message"),
-    [("level:\n", "level has no value"), ("rate: 1\nlevel: [\n", r"log.yaml:3: is not valid YAML")],
+    [("level:\n", "invalid_value level"), ("rate: 1\nlevel: [\n", "invalid_yaml log.yaml:3")],
 )
 def test_errors_in_the_log_settings(tmp_path, text, message):
     (tmp_path / "log.yaml").write_text(text)
-    with pytest.raises(OperatorError, match=message) as raised:
+    with raises(*message.split()) as raised:
         read_settings(tmp_path / "log.yaml")
     assert "unicode string" not in str(raised.value)
 
@@ -130,7 +131,7 @@ def test_an_empty_password_file_is_named_if_the_store_needs_a_password(tmp_path)
         "ssl.keyStore.passwordPath": str(tmp_path / "empty"),
     }
     store = stores.key_store(config.load(None, settings).client_tls, "ssl.")
-    with pytest.raises(OperatorError, match=r"empty .*no password"):
+    with raises("store_unreadable", tmp_path / "empty"):
         stores.read_identity(store)
 
 

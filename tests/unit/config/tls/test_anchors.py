@@ -11,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import NoEncryption, load_pem_private_key, pkcs12
 
 from tests.harness.certificates import by_openssl, client_context, handshake, root, settings
+from tests.harness.errors import raises
 from zkd import config
-from zkd.base.errors import OperatorError
 from zkd.config.tls.authority import now
 from zkd.config.tls.contexts import Set, server_context
 from zkd.config.tls.examine import examine, share_a_ca
@@ -105,14 +105,13 @@ def test_members_that_trust_the_root_also_trust_the_clients_of_an_issuing_ca(
 
 @pytest.mark.heavy
 @pytest.mark.parametrize(
-    ("options", "what"),
-    [(("rsa:1024",), "a key in it is too short"), (("rsa:2048", "-sha1"), "signed with SHA-1")],
+    ("options", "code"),
+    [(("rsa:1024",), "weak_key"), (("rsa:2048", "-sha1"), "weak_signature")],
 )
 def test_a_weak_certificate_is_explained(
-    tmp_path: Path, options: tuple[str, ...], what: str
+    tmp_path: Path, options: tuple[str, ...], code: str
 ) -> None:
     ca = by_openssl(tmp_path / "ca.pem", "-newkey", "rsa:2048")
     weak = by_openssl(tmp_path / "weak.pem", "-CA", str(ca), "-newkey", *options)
-    with pytest.raises(OperatorError, match=what) as refused:
+    with raises(code, weak, "SHA-256", "2048"):
         serving(weak)
-    assert "reissue" in refused.value.mend

@@ -21,7 +21,7 @@ from tests.harness.certificates import (
     to_pkcs12,
     trust_as,
 )
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.config.tls import contexts
 from zkd.config.tls.contexts import Stores, server_context
 
@@ -287,21 +287,21 @@ def broken(ca: Authority, how: str) -> Any:
 @pytest.mark.parametrize(
     ("how", "what"),
     [
-        ("nothing", "not a PEM, PKCS12 or JKS file"),
-        ("no key", "contains no private key"),
-        ("no certificate", "contains no certificate"),
-        ("mixed up", "does not match the first certificate"),
-        ("missing", "No such file"),
-        ("none", "none is configured"),
-        ("no trust", "no trusted CA is configured"),
-        pytest.param("password", "ssl.keyStore: Invalid password", marks=pytest.mark.heavy),
-        pytest.param("jks", "ssl.keyStore: the password is wrong", marks=pytest.mark.heavy),
-        ("old", "is still supported: TLSv1.1"),
-        ("ciphers", "supports none of these"),
+        ("nothing", "unknown_format PEM PKCS12 JKS"),
+        ("no key", "invalid_store ssl.keyStore private"),
+        ("no certificate", "invalid_store certificate"),
+        ("mixed up", "key_mismatch"),
+        ("missing", "not_found"),
+        ("none", "missing_key ssl.keyStore.location"),
+        ("no trust", "missing_key ssl.trustStore.location"),
+        pytest.param("password", "store_unreadable ssl.keyStore.password", marks=pytest.mark.heavy),
+        pytest.param("jks", "store_unreadable ssl.keyStore.password", marks=pytest.mark.heavy),
+        ("old", "unsupported TLSv1.1"),
+        ("ciphers", "unsupported ssl.ciphersuites"),
     ],
 )
 def test_faults_are_explained(ca: Authority, how: str, what: str) -> None:
-    with pytest.raises(OperatorError, match=what) as told:
+    with raises(*what.split()) as told:
         server_context(broken(ca, how), "ssl.")
     assert told.value.where
     assert told.value.mend

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 
 from tests.harness.certificates import client_context, handshake, root, settings
+from tests.harness.errors import matches, raises
 from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.config.tls import handshakes
@@ -152,7 +153,7 @@ def test_without_the_key_crl_a_port_ignores_the_lists(pki):
 
 
 def test_a_damaged_list_is_explained(pki):
-    with pytest.raises(OperatorError, match="revocation list"):
+    with raises("invalid_store", pki.file):
         server_context(pki.settings("root damaged"), "ssl.")
 
 
@@ -219,22 +220,22 @@ def test_too_many_peers_cost_only_a_full_handshake(pki, monkeypatch):
         ("good good.crl", None, ""),
         ("root lists revoking", None, ""),
         ("good good.expired good.crl good.future", None, ""),
-        ("good", True, "no revocation list of CN=Good"),
-        ("good good.other-key", True, "no revocation list of CN=Good"),
-        ("root root.crl", True, "no revocation list of CN=Good"),
-        ("root good.crl", False, "no revocation list of CN=Root"),
-        ("good stolen good.crl", False, "no revocation list of CN=Stolen"),
-        ("good good.expiring", False, "CN=Good expires"),
-        ("good good.expired", True, "CN=Good expired"),
-        ("good good.crl revoking.expired", True, "CN=Root expired"),
-        ("good good.future", True, "not valid until"),
-        ("good stolen good.crl revoking", False, "CN=Stolen is revoked"),
-        ("good good.revoking", True, "chain is revoked"),
+        ("good", True, "no_revocation_list CN=Good"),
+        ("good good.other-key", True, "no_revocation_list CN=Good"),
+        ("root root.crl", True, "no_revocation_list CN=Good"),
+        ("root good.crl", False, "no_revocation_list CN=Root"),
+        ("good stolen good.crl", False, "no_revocation_list CN=Stolen"),
+        ("good good.expiring", False, "expires_soon CN=Good"),
+        ("good good.expired", True, "expired CN=Good"),
+        ("good good.crl revoking.expired", True, "expired CN=Root"),
+        ("good good.future", True, "not_yet_valid CN=Good"),
+        ("good stolen good.crl revoking", False, "revoked CN=Stolen"),
+        ("good good.revoking", True, "revoked"),
     ],
 )
 def test_gaps_in_the_lists_are_found(pki, parts, wrong, text):
     members = Set("ssl.quorum.", pki.settings(parts), mutual=True, requires_lists=True)
-    found = [(one.wrong, text in one.what) for one in Coverage(members).findings(now())]
+    found = [(one.wrong, matches(one, *text.split())) for one in Coverage(members).findings(now())]
     assert found == ([(wrong, True)] if text else [])
 
 

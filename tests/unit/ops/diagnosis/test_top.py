@@ -13,6 +13,7 @@ from zkd.telemetry.metrics.instruments import Histogram
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.metrics.top_keys import TopKeys
 from zkd.telemetry.status.problems import Symptoms
+from zkd.telemetry.status.reasons import Reason
 from zkd.telemetry.status.top import top_lists
 
 WRITES = "zkd_write_latency_seconds"
@@ -53,7 +54,7 @@ def test_what_is_busy_now_comes_before_what_was_busy() -> None:
 def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
     names = {f"/\x1b[2J[red]\n{'語' * 200}{n}": 5.0 for n in range(30)}
     now = reading(1, [0.1])
-    now.symptoms = Symptoms(complaints=["\x1b[2J" * 50] * 5)
+    now.symptoms = Symptoms(complaints=[Reason("", "\x1b[2J" * 50)] * 5)
     now.top = top_lists([{"zkd_top_path_reads_rate": names, "zkd_top_user_requests_rate": names}])
     lines = screen(figures_of("zk", now, now, [], 0), width, height, live=True).plain.split("\n")
     assert len(lines) <= height

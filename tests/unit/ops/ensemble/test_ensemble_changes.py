@@ -13,6 +13,7 @@ from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import Grouping, MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
 from zkd.ops.ensemble.member import MemberInfo
+from zkd.telemetry.status.reasons import received
 
 THREE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in (1, 2, 3)))
 FIVE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in range(1, 6)))
@@ -237,7 +238,9 @@ def test_a_server_that_is_not_ready_cannot_join(
 )
 def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, message: str) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
+    member = MemberInfo(
+        wanted, ServerStatus("h4:2181", waits=True, hindrance=received(reason, None))
+    )
     (found,) = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
     assert re.match(r"server 4 .*running .*h4:2181.* not serving", found)
     assert message in found

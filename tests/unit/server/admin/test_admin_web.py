@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from openapi_spec_validator import validate
 
+from tests.harness.errors import assert_facts
 from zkd.base.http_guard import GuardedRequest, refusal
 from zkd.config import load
 from zkd.server.admin.web import fields, redirects
@@ -194,10 +195,10 @@ def test_what_makes_a_server_not_ready() -> None:
     assert health.ready(gathered(), config)[0] == 200
     status, answer = health.ready(gathered(full=True), config)
     assert status == 503
-    assert "cannot accept writes" in answer["checks"]["disk"]
+    assert [name for name, text in answer["checks"].items() if text != "ok"] == ["disk"]
     status, answer = health.ready(gathered(committed=health.LAG_MAX + 6), config)
     assert status == 503
-    assert answer["checks"]["lag"] == f"frontend 1 is {health.LAG_MAX + 1} transactions behind"
+    assert_facts(answer["checks"]["lag"], "frontend 1", health.LAG_MAX + 1)
     assert health.ready(gathered(committed=1 << 32), config)[0] == 200
     nobody = Gathered.of({}, 1)
     assert health.ready(nobody, config)[0] == 503

@@ -97,7 +97,7 @@ def test_a_masked_hash_stands_for_the_present_one() -> None:
         ("new:x", "r", {}, "masked"),
         ("new:hunter2", "r", {}, "USER:HASH"),
         ("new", "r", {}, "USER:HASH"),
-        ("new:hunter2", "r", {"password": "hunter2"}, "user name as the ID"),
+        ("new:hunter2", "r", {"password": "hunter2"}, " ID"),
         (f"a:{ONE}", "rx", {}, "cdrwa"),
         ("\ud800", "r", {}, "Unicode"),
         ("a", "r", {"password": 1}, "strings"),

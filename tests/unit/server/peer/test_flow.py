@@ -344,7 +344,7 @@ def test_a_learner_whose_proposals_were_purged_is_disconnected(member):
         log.purge(EPOCH + 7, 100, 1 << 30)
     member.link.resume_writing()
     member.loop.run()
-    assert "too slow" in member.link.reason
+    assert "slow" in member.link.reason
 
 
 def test_the_queues_of_all_links_share_one_bound(member):

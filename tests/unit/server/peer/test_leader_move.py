@@ -9,7 +9,7 @@ from member_support import Carriers, Loop
 
 from tests.faults.zab.hand import Hand
 from zkd.server.peer.member.driver import Driver, nothing, now_ms
-from zkd.server.peer.member.leader_move import LeaderMove, Preference
+from zkd.server.peer.member.leader_move import STARTING, LeaderMove, Preference
 from zkd.telemetry import logs
 from zkd.zab import outputs as o
 
@@ -58,14 +58,14 @@ def test_the_end_of_a_role_alone_stops_nobody() -> None:
 def test_why_a_wish_comes_to_nothing() -> None:
     place = Place(leads=True)
     place.move.request(2)
-    assert "still starting" in place.move.refused
+    assert place.move.refused == STARTING
     hand = Hand(3)
     hand.now = now_ms()
     hand.serve()
     place.driver.begin(hand.peer)
     place.move.request(9)
     assert place.move.refused
-    assert "still starting" not in place.move.refused
+    assert place.move.refused != STARTING
 
 
 def looks(*times: tuple[float, Collection[int]], leader: int = 1) -> list[int | None]:

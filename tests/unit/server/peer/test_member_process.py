@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from time import monotonic
@@ -14,10 +13,11 @@ import pytest
 from member_support import LIMITS, SERVERS, Loop
 from peer_support import FRONT_END, LAUNCH, Child, configured
 
+from tests.harness.errors import assert_facts
 from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
+from zkd.server.peer.member.leader_move import STARTING
 from zkd.server.peer.member.process import MemberProcess
-from zkd.server.peer.storage_link import DISK_FULL
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.state import TreeState
@@ -64,10 +64,10 @@ def opened(incarnation: int) -> tuple[Any, ...]:
 
 
 def test_before_storage_is_there_nobody_is_served(server: Server) -> None:
-    assert "still starting" in server.asked(move_leader=2)["move_refused"]
+    assert server.asked(move_leader=2)["move_refused"] == STARTING
     found = server.asked(parts=["ensemble"])
     assert (found["mode"], found["serving"], found["server_id"]) == ("looking", False, 1)
-    assert "still starting" in found["move_refused"]
+    assert found["move_refused"] == STARTING
     assert found["observers"] == []
 
 
@@ -86,7 +86,7 @@ def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:
     server.hears(opened(1))
     server.loop.run()
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
-    assert server.asked()["hindrance"] == DISK_FULL
+    assert server.asked()["hindrance_code"] == "disk_full"
     assert server.peer.driver.core is None
     server.hears(opened(2))
     assert server.asked()["hindrance"] == ""
@@ -114,12 +114,13 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
         assert refusal.role_changed(looks)
         assert refusal.role_changed(follows)
         assert not refusal.repeats, "what happens now is not known yet"
-    assert re.search(r"server 1 .*epoch 5\b.* server 3 .*epoch 1\b", refusal.reason)
-    assert "`zkd init CONFIG --myid 1 --empty`" in refusal.reason
+    assert refusal.reason.code == "epoch_conflict"
+    assert_facts(refusal.reason.text, "server 1", "epoch 5", "server 3", "epoch 1")
+    assert "`zkd init CONFIG --myid 1 --empty`" in refusal.reason.text
     assert not refusal.role_changed(looks), "for another reason"
-    assert refusal.reason == ""
+    assert refusal.reason.code == ""
     refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4))
-    assert "zkd leader move" in refusal.reason
+    assert "zkd leader move" in refusal.reason.text
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
 
@@ -150,7 +151,7 @@ def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> 
     link = Link(server.loop, server.peer.links, where="a learner")
     server.peer.links.add(link)
     server.hears(opened(2))
-    assert (link.closed, "role has ended" in link.reason) == (True, True)
+    assert (link.closed, "role" in link.reason) == (True, True)
     assert server.peer.driver.core is not None
 
 

@@ -9,8 +9,8 @@ import pytest
 from member_support import Member
 from peer_support import Bus, configured
 
+from tests.harness.errors import raises
 from zkd.base.bus import messages as bus
-from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
 from zkd.server.peer.frontends import EVICT_LIMIT_S
 from zkd.server.peer.member.sessions import MemberSessions
@@ -140,5 +140,5 @@ def test_a_server_alone_makes_its_key_once(tmp_path: Path) -> None:
     assert session_key(config) == key
     assert config.session_key.stat().st_mode & 0o777 == 0o600
     config.session_key.write_bytes(b"x" * (KEY_BYTES_MIN - 1))
-    with pytest.raises(OperatorError, match="too short"):
+    with raises("weak_key", KEY_BYTES_MIN):
         session_key(config)

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from peer_support import configured
 
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.server.peer.wire.snapshot_child import Control, Descriptor, Job, receive, send
 from zkd.storage.apache.snapshot_file import FormatError
@@ -88,13 +89,13 @@ def test_a_stream_that_is_none_leaves_no_file(tmp_path: Path) -> None:
 
 def test_a_connection_on_which_nothing_moves_is_given_up() -> None:
     one, other = os.pipe()
-    with pytest.raises(OperatorError, match=r"no data .* 0\.01 s"):
+    with raises("timeout", "0.01 s"):
         Descriptor(one, 0.01).read(1)
     assert Descriptor(one, 0.01, b"before").read(1) == b"before"
     os.write(other, b"x")
     assert Descriptor(one, 0.01).read(1) == b"x"
     os.close(one)
-    with pytest.raises(OperatorError, match="was closed"):
+    with raises("connection_lost"):
         Descriptor(other, 1).write(b"x")
     os.close(other)
 

@@ -22,7 +22,6 @@ from zkd.config.derived import storage_settings
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 from zkd.server.peer.process import PeerProcess
 from zkd.server.peer.standalone import AWAY_S
-from zkd.server.peer.storage_link import DISK_FULL
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.engine import Engine
 from zkd.storage.errors import RowDamaged
@@ -182,7 +181,7 @@ def test_writes_are_refused_when_storage_stays_away(server: Server) -> None:
 def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) -> None:
     server.session(5)
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
-    assert server.peer.role.hindrance == DISK_FULL
+    assert server.peer.role.hindrance.code == "disk_full"
     assert not server.peer.sessions.owners
     (begin,) = only(bus.BeginMessage, server.bus.take("frontend 1"))
     assert (begin.committed, begin.writes, begin.forget, begin.pending) == (0, bus.REFUSE, True, [])
@@ -195,7 +194,7 @@ def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) 
 def test_messages_for_an_earlier_peer_are_ignored(server: Server) -> None:
     server.hears(bus.FailedMessage(LAUNCH - 1, 1, 0, "no space"))
     server.hears(bus.OpenedMessage(LAUNCH - 1, 9, 0, 0, 1, 0, 0, "", 0))
-    assert server.peer.role.hindrance == ""
+    assert server.peer.role.hindrance.code == ""
     assert server.peer.parts.storage.incarnation == 1
 
 

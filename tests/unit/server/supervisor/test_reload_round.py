@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import re
-
-import pytest
-
-from zkd.base.errors import OperatorError
+from tests.harness.errors import matches, raises
 from zkd.config import load
 from zkd.server.supervisor.reloading import ANSWERS_WITHIN_S, ReloadRound
 from zkd.server.supervisor.workers import Worker
@@ -45,10 +41,10 @@ def test_silence_refuses_the_reload_and_an_earlier_rounds_answer_does_not_count(
     for worker, number in zip(reload.asked, (7, 6), strict=True):
         reload.hear(worker, {"plugins_answer": number, "outcomes": {"auth.a": "reloaded"}})
     assert reload.is_over(ANSWERS_WITHIN_S + 1)
-    assert re.search(rf"plugins of admin .* {ANSWERS_WITHIN_S:.0f} s", str(reload.refusal))
+    assert matches(reload.refusal, "timeout", "admin", f"{ANSWERS_WITHIN_S:.0f} s")
     assert reload.in_force == OLD
 
 
 def test_keys_that_do_not_fit_in_a_message_are_refused() -> None:
-    with pytest.raises(OperatorError, match=r"plugin\.\* .*too large"):
+    with raises("too_large", "plugin.*"):
         begun({"plugin.auth.a.x": "x" * 70_000})

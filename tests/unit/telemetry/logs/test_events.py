@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import time
 import tracemalloc
 from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from zkd import cli
 from zkd.cli.timeline import as_markdown
 from zkd.ops.diagnosis.events import merged
@@ -16,9 +18,9 @@ from zkd.telemetry.logs.event_feed import KINDS, Feed
 from zkd.telemetry.logs.event_file import FILE_NAME, EventFileWriter, Queue
 from zkd.telemetry.status import events as timeline
 from zkd.telemetry.status.events import _UNCLEAN, parse_events, read_events, text_without_paths
+from zkd.zab.faults import PEER_CLOSED
 
 INFO = 20
-GONE = "is gone or has closed the connection"
 
 
 def lines_of(*events: tuple[int, str, dict[str, object]]) -> list[bytes]:
@@ -46,20 +48,20 @@ def test_an_election_has_its_cause_leader_epoch_and_duration() -> None:
         (5300, "member.role", {"role": "following", "leader": 3}),
         (5400, "member.serving", {"role": "following", "epoch": 2}),
     )
-    assert [one.text for one in parse_events(b"".join(lines), 1000, 6000)] == [
-        "stopped leading: no quorum",
-        "following in epoch 2, leader is server 3, after 400 ms without service (cause: no quorum)",
-    ]
+    ended, elected = parse_events(b"".join(lines), 1000, 6000)
+    assert (ended.event, elected.event) == ("role.ended", "election.finished")
+    assert_facts(ended.text, "leading", "no quorum")
+    assert_facts(elected.text, "following", "epoch 2", "server 3", "400 ms", "no quorum")
 
 
 @pytest.mark.parametrize(
     ("role", "reason", "cause"),
     [
-        ("following", "[Errno 104] Connection reset by peer", f"server 3 {GONE}"),
-        ("following", "the peer has closed the connection", f"server 3 {GONE}"),
-        ("following", "[Errno 110] Connection timed out", "server 3 is gone or cannot be reached"),
-        ("observing", "[Errno 32] Broken pipe", f"the server that fed it {GONE}"),
-        ("following", "server 3 has handed over to 2", "server 3 has handed over to 2"),
+        ("following", "[Errno 104] Connection reset by peer", "server 3"),
+        ("following", PEER_CLOSED, "server 3"),
+        ("following", "[Errno 110] Connection timed out", "server 3"),
+        ("observing", "[Errno 32] Broken pipe", ""),
+        ("following", "any other reason", "any other reason"),
     ],
 )
 def test_a_lost_connection_names_its_other_end(role: str, reason: str, cause: str) -> None:
@@ -71,8 +73,9 @@ def test_a_lost_connection_names_its_other_end(role: str, reason: str, cause: st
         (5400, "member.serving", {"role": role, "epoch": 2}),
     )
     ended, elected = parse_events(b"".join(lines), 1000)
-    assert ended.text == f"stopped {role}: {cause}"
-    assert elected.text.endswith(f"server 2, after 400 ms without service (cause: {cause})")
+    for text in (ended.text, elected.text):
+        assert cause in text
+        assert (reason in text, "server 3" in text) == (cause == reason, cause == "server 3")
     assert ended.fields["reason"] == elected.fields["reason"] == reason
 
 
@@ -81,8 +84,9 @@ def test_a_storm_is_one_counted_event() -> None:
     lines = lines_of(*storm, (60_000, "session.expired", {"session": "0xa"}))
     assert len(lines) == 21
     first, later = parse_events(b"".join(lines))
-    assert first.text == "10000 sessions expired within 10.0 s, the first was 0x0"
-    assert later.text == "session 0xa expired"
+    assert_facts(first.text, 10000, "10.0 s", "0x0")
+    assert (first.count, later.count) == (10000, 1)
+    assert_facts(later.text, "0xa")
     assert merged([parse_events(b"".join(lines[:4])), [first, later]]) == [first, later]
 
 
@@ -147,8 +151,9 @@ def test_a_full_queue_loses_entries_and_does_not_wait() -> None:
 def test_names_of_clients_stay_text() -> None:
     fields = {"op": "SETD", "path": "/a|<b>\x1b[2J\n{ms}", "client": "c", "ms": 5, "password": "x"}
     (event,) = parse_events(b"".join(lines_of((1, "request.slow", fields))))
-    assert event.text == r"setData /a|<b>\x1b[2J\n{ms} from c took 5 ms"
-    assert text_without_paths(event) == "a slow request: setData took 5 ms"
+    assert_facts(event.text, "setData", r"/a|<b>\x1b[2J\n{ms}", " c ", "5 ms")
+    assert_facts(text_without_paths(event), "setData", "5 ms")
+    assert "/a" not in text_without_paths(event)
     assert event.fields["password"] == "***"
     assert r"/a\|\<b\>" in as_markdown([event])
 
@@ -156,16 +161,16 @@ def test_names_of_clients_stay_text() -> None:
 @pytest.mark.parametrize(
     ("ports", "text"),
     [
-        ({"port": 2181}, "started on port 2181"),
-        ({"port": 2181, "secure_port": -1}, "started on port 2181"),
-        ({"port": -1, "secure_port": 2281}, "started on port 2281 (TLS)"),
-        ({"port": 2181, "secure_port": 2281}, "started on port 2181 and port 2281 (TLS)"),
-        ({"port": -1}, "started"),
+        ({"port": 2181}, "2181"),
+        ({"port": 2181, "secure_port": -1}, "2181"),
+        ({"port": -1, "secure_port": 2281}, "2281 TLS"),
+        ({"port": 2181, "secure_port": 2281}, "2181 2281 TLS"),
+        ({"port": -1}, ""),
     ],
 )
 def test_a_start_names_the_ports_that_are_open(ports: dict[str, object], text: str) -> None:
     [start] = parse_events(b"".join(lines_of((0, "server.ready", ports))))
-    assert start.text == text
+    assert re.findall(r"-?\d+|TLS", start.text) == text.split()
 
 
 def test_until_now_includes_the_events_of_a_server_whose_clock_is_ahead(tmp_path, capsys) -> None:

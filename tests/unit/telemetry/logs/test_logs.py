@@ -21,6 +21,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.telemetry import logs
@@ -527,36 +528,36 @@ def test_warnings_of_libraries_become_events(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "fault"),
     [
-        ([], "the file is not a mapping"),
-        ({"colour": 1}, "unknown key colour"),
-        ({"level": 3}, "level: 3 is not a level"),
-        ({"levels": ["x"]}, "levels is not a mapping"),
-        ({"levels": {"x": "loud"}}, r"levels\.x: loud"),
-        ({"rate": -1}, "rate: -1"),
-        ({"rate": True}, "rate: True"),
-        ({"outputs": {}}, "outputs is not a list"),
-        ({"outputs": ["x"]}, "entry 1 is not a mapping"),
-        ({"outputs": [{}, {"to": "moon"}]}, "entry 2: to: moon"),
-        ({"outputs": [{"format": "xml"}]}, "format: xml"),
-        ({"outputs": [{"to": "file"}]}, "a file needs a path"),
-        ({"outputs": [{"size": "big"}]}, "size: 'big'"),
-        ({"outputs": [{"keep": "x"}]}, "keep: x"),
-        ({"outputs": [{"priorities": "maybe"}]}, "priorities: maybe"),
-        ({"outputs": [{"speed": 1}]}, "unknown key speed"),
+        ([], "invalid_value"),
+        ({"colour": 1}, "unknown_key colour"),
+        ({"level": 3}, "invalid_value level 3"),
+        ({"levels": ["x"]}, "invalid_value levels"),
+        ({"levels": {"x": "loud"}}, "invalid_value levels.x loud"),
+        ({"rate": -1}, "invalid_value rate -1"),
+        ({"rate": True}, "invalid_value rate True"),
+        ({"outputs": {}}, "invalid_value outputs"),
+        ({"outputs": ["x"]}, "invalid_value entry 1"),
+        ({"outputs": [{}, {"to": "moon"}]}, "invalid_value 2 moon"),
+        ({"outputs": [{"format": "xml"}]}, "invalid_value format xml"),
+        ({"outputs": [{"to": "file"}]}, "missing_key path"),
+        ({"outputs": [{"size": "big"}]}, "invalid_value size 'big'"),
+        ({"outputs": [{"keep": "abc"}]}, "invalid_value keep abc"),
+        ({"outputs": [{"priorities": "maybe"}]}, "invalid_value priorities maybe"),
+        ({"outputs": [{"speed": 1}]}, "unknown_key speed"),
     ],
 )
 def test_a_file_that_is_wrong_is_refused(content: Any, fault: str) -> None:
-    with pytest.raises(OperatorError, match=fault) as caught:
+    with raises(*fault.split()) as caught:
         parse_settings(content, "x.yaml")
     assert caught.value.where == "x.yaml"
 
 
 def test_files_that_cannot_be_used(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="cannot be read"):
+    with raises("not_found", "none.yaml"):
         logs.setup(tmp_path / "none.yaml")
-    with pytest.raises(OperatorError, match="valid YAML"):
+    with raises("invalid_yaml"):
         configure(tmp_path, "a: [\n")
-    with pytest.raises(OperatorError, match=r"/dev/null/x: .*log file"):
+    with raises("system_error", "/dev/null/x"):
         configure(tmp_path, "outputs: [{to: file, path: /dev/null/x}]\n")
     configure(tmp_path, "")
 

@@ -126,7 +126,7 @@ def test_counters_and_tallies_add_up_over_processes() -> None:
 def test_asking_twice_gives_the_same_object_and_a_wrong_name_or_kind_is_refused() -> None:
     metrics = Metrics()
     assert metrics.counter("commit_count") is metrics.counter("commit_count")
-    with pytest.raises(ValueError, match="unknown metric: 'nonsense'"):
+    with pytest.raises(ValueError, match="'nonsense'"):
         metrics.counter("nonsense")
     with pytest.raises(ValueError, match=r"readlatency .*advanced"):
         metrics.counter("readlatency")

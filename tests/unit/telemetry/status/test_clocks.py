@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from zkd.ops.local.members import Replies
 from zkd.server.admin.console.ensemble_routes import UNKNOWN, with_own_report
 from zkd.server.admin.console.members import Reports
@@ -21,8 +21,8 @@ REPLIES = Replies(1, {sid: {"time_ms": NOW_MS + ms} for sid, ms in AHEAD_MS.item
 
 def test_commands_warn_of_clocks_but_not_of_late_answers() -> None:
     ahead, behind = REPLIES.warnings()
-    assert re.match(r"warning: .*server 3 .*5 h 0 m ahead", ahead)
-    assert re.match(r"warning: .*server 4 .*1 m 0 s behind", behind)
+    assert_facts(ahead, "server 3", "5 h 0 m", "ahead")
+    assert_facts(behind, "server 4", "1 m 0 s", "behind")
     assert Replies(5, REPLIES.answers).warnings() == Replies(1, {1: 1, 2: {}}).warnings() == []
 
 

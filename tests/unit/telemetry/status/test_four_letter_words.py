@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +11,6 @@ from typing import Any
 import pytest
 
 from zkd import config as configuration
-from zkd.ops.client import server_status
 from zkd.telemetry.status import four_letter_words
 from zkd.telemetry.status.answers import ConnectionStats, FrontEnd, Gathered, Peer, StorageStats
 from zkd.telemetry.status.environment import full_version
@@ -128,17 +128,18 @@ def test_a_server_that_does_not_serve_says_so(word: str, config: configuration.C
 @pytest.mark.parametrize(
     ("state", "reason"),
     [
-        (peer(serving=False, hindrance="the disk is full"), "the disk is full"),
-        (peer(serving=False, state="looking"), "no leader: a quorum of the voting servers"),
-        (peer(serving=False, state="following - synchronization"), "it takes over the leader's"),
+        (peer(serving=False, hindrance="why", hindrance_code="disk_full"), "disk_full"),
+        (peer(serving=False, state="looking"), "no_leader"),
+        (peer(serving=False, state="following - synchronization"), "synchronizing"),
     ],
 )
 def test_srvr_says_why_a_server_does_not_serve(
     state: Peer, reason: str, config: configuration.Config
 ) -> None:
-    first, second = lines("srvr", gathered(peer=state), config)
+    first, second, third = lines("srvr", gathered(peer=state), config)
     assert first == four_letter_words.NOT_SERVING
-    assert second.startswith(server_status.REASON + reason)
+    assert re.fullmatch(f"Reason: {state.get('hindrance', '.+')}", second)
+    assert third == f"Code: {reason}"
     assert lines("mntr", gathered(peer=state), config) == [first]
 
 
@@ -153,11 +154,10 @@ def test_srvr_says_what_a_member_without_a_leader_has_on_its_disk(
 
 
 def test_srvr_says_that_writes_wait(config: configuration.Config) -> None:
-    state = peer(hindrance="the disk is full")
+    state = peer(hindrance="why", hindrance_code="disk_full")
     for word in ("srvr", "stat"):
         told = lines(word, gathered(peer=state), config)
-        assert told[-1] == f"{server_status.WRITES_WAIT}the disk is full"
-        assert told[:-1] == lines(word, gathered(), config)
+        assert told == [*lines(word, gathered(), config), "Writes wait: why", "Code: disk_full"]
 
 
 def test_envi_is_answered_in_any_state(config: configuration.Config) -> None:

@@ -11,10 +11,11 @@ import yaml
 
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status import problems as rules
-from zkd.telemetry.status.answers import STALE, Gathered
+from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import Symptoms, problems
+from zkd.telemetry.status.reasons import DISK_FULL, STALE, Reason
 
 ROOT = Path(__file__).parents[4]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
@@ -90,8 +91,11 @@ def test_problems_come_worst_first() -> None:
         ({"role": "looking", "serving": False}, "no_leader"),
         ({"role": "read-only"}, "no_leader"),
         ({"serving": False}, "not_serving"),
-        ({"reason": "the storage process is restarting"}, "writes_wait"),
-        ({"reason": "the disk is full", "disk_full": True}, "disk_full"),
+        ({"reason": Reason("storage_starting", "why")}, "writes_wait"),
+        ({"reason": STALE._replace(text="why")}, "not_serving"),
+        ({"reason": DISK_FULL, "disk_full": True}, "disk_full"),
+        ({"complaints": [Reason("tree_full", "why")]}, "tree_full"),
+        ({"complaints": [Reason("reload_refused", "why")]}, "complaint"),
     ],
 )
 def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) -> None:
@@ -99,29 +103,25 @@ def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) 
 
 
 @pytest.mark.parametrize(
-    ("fields", "roles", "text"),
+    ("fields", "roles", "facts"),
     [
-        ({}, (None, None), "This server has no leader and serves no clients."),
-        ({}, ("down", "looking"), "This server has no leader and serves no clients."),
-        ({}, ("down", "down"),
-         "There is no quorum: servers 2 and 3 are not responding. This server serves no clients."),
-        ({"reason": "the disk stalls"}, ("down",),
-         "There is no quorum: server 2 is not responding. This server serves no clients: the disk "
-         "stalls."),
-        ({"kept": 2}, (None, None),
-         "This server has no leader and refuses new clients; connected clients can only read old "
-         "data."),
-        ({"role": "read-only", "serving": True}, (None, None),
-         "This server has no leader and serves only reads, to clients that allow read-only mode."),
+        ({}, (None, None), "leader"),
+        ({}, ("down", "looking"), "leader"),
+        ({}, ("down", "down"), "quorum 2 3"),
+        ({"reason": Reason("disk_stalled", "WHY")}, ("down",), "quorum 2 WHY"),
+        ({"kept": 2}, (None, None), "leader old"),
+        ({"role": "read-only", "serving": True}, (None, None), "leader read-only"),
     ],
-)  # fmt: skip
-def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, text: str) -> None:
+)
+def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, facts: str) -> None:
     own = {"role": "looking", "serving": False} | fields
     others = [member(n, role=role, serving=role and False) for n, role in enumerate(roles, 2)]
     members = [member(1, role=own["role"], serving=own["serving"]), *others]
     ended = TimelineEvent(7000, "", "", "", {}, event="role.ended")
     found = problems(Symptoms(**own, members=members, events=[ended], time_ms=9000))
-    assert (found[0].text, found[0].since_ms) == (text, 7000)
+    possible = ("leader", "quorum", "2", "3", "WHY", "old", "read-only")
+    assert [fact for fact in possible if fact in found[0].text] == facts.split()
+    assert (found[0].code, found[0].since_ms) == ("no_leader", 7000)
     assert "quorum_at_risk" not in [one.code for one in found]
 
 

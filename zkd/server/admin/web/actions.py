@@ -84,6 +84,11 @@ class ActionHandler(AnyCommandHandler):
         self.reply(status, commands.answer(self.command, fields, error))
 
 
+def _code_of(error: Exception) -> dict[str, Any]:
+    """Return the field `code` of a failed command's answer; no field if the error has no code."""
+    return {"code": error.code} if isinstance(error, OperatorError) and error.code else {}
+
+
 class ShedHandler(ActionHandler):
     """Close about the given percentage of the client connections."""
 
@@ -161,7 +166,7 @@ class SnapshotHandler(ActionHandler):
             take = partial(site.snapshots.take, FORMAT, by_hand=not streaming)
             taken = await asyncio.to_thread(take)
         except OperatorError as error:
-            self.say(500, error=str(error))
+            self.say(500, error=str(error), **_code_of(error))
             return
         path = Path(taken["path"])
         self.set_header("last_zxid", taken["zxid"])
@@ -258,11 +263,9 @@ class RestoreHandler(ActionHandler):
         read it, and Tornado ends it when the method returns."""
         self.limiter.give_back()
         self.site.metrics.count("restore_error_count")
-        self.site.log.warning(
-            "restore.refused", client=self.origin.address, what=refusal.what, mend=refusal.mend
-        )
+        self.site.log.warning("restore.refused", client=self.origin.address, **refusal.fields())
         error = f"{refusal.what}; {refusal.mend}"
-        text = json.dumps(commands.answer(self.command, {}, error), indent=2) + "\n"
+        text = json.dumps(commands.answer(self.command, _code_of(refusal), error), indent=2) + "\n"
         self.set_status(400)
         self.set_header("Content-Type", "application/json")
         self.set_header("Content-Length", len(text))
@@ -299,7 +302,7 @@ class RestoreHandler(ActionHandler):
             self.limiter.give_back()
             self.site.metrics.count("restore_error_count")
             text = str(error).replace(str(self.path), BODY)
-            self.say(500, error=text or "it timed out; see the server's log")
+            self.say(500, error=text or "it timed out; see the server's log", **_code_of(error))
             return
         finally:
             file.close()
@@ -332,7 +335,7 @@ class RestoreHandler(ActionHandler):
                 restored = (gathered.storage or {}).get("restored", {})
                 if restored.get("ident") == self.ident and commands.is_serving(gathered):
                     if "error" in restored:
-                        raise OperatorError(restored["error"])
+                        raise OperatorError(restored["error"], code=restored["code"])
                     return int(restored["zxid"]), restored["before"]
                 await asyncio.sleep(LOOK_EVERY_S)
 

@@ -61,7 +61,7 @@ class WebServer:
         try:
             asyncio.run(self._main())
         except OperatorError as error:
-            self._log.error("web.refused", what=error.what, where=error.where, mend=error.mend)
+            self._log.error("web.refused", **error.fields())
         except Exception as error:  # noqa: BLE001  the thread's main loop
             self._log.exception("web.failed", error)
 

@@ -79,9 +79,7 @@ class FrontEndMetrics:
     def damaged(self, fault: RowDamaged) -> None:
         """Log and count damage in the tree's file."""
         self._damages.value += 1
-        self._log.error(
-            "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
-        )
+        self._log.error("tree.damaged", per=fault.what, **fault.fields())
 
     def count_faults(self, faults: PluginFaults) -> None:
         """Count the faults of this process's plugins from now on."""

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage import identity
+from zkd.telemetry.status.reasons import NO_REASON, Reason
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.state import DISK_STALLED
@@ -35,7 +36,7 @@ class IdentityKeeper:
         self._log = log
         self._strangers: set[tuple[int, str, str]] = set()
         self._identity: EnsembleIdentity | None = None
-        self._wait = ""
+        self._wait = NO_REASON
         self._report_at: float | None = None
 
     def read(self, *, blank: bool) -> EnsembleIdentity:
@@ -72,28 +73,30 @@ class IdentityKeeper:
 
     def watch(self, core: QuorumPeer | None, now: float) -> None:
         """Log once when an election has waited REPORT_AFTER_S for absent servers that it needs."""
-        wait = "" if core is None or core.serving else _waits_for(core)
+        wait = NO_REASON if core is None or core.serving else _waits_for(core)
         if wait != self._wait:
-            self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait else None
+            self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait.code else None
         elif self._report_at is not None and now >= self._report_at:
             self._report_at = None
-            self._log.warning("member.waits", reason=wait)
+            self._log.warning("member.waits", reason=wait.text, code=wait.code)
 
 
-def election_blocker(core: QuorumPeer) -> str:
+def election_blocker(core: QuorumPeer) -> Reason:
     """Return an explanation and a remedy if another ensemble's data or an absent server blocks the
-    election; otherwise an empty string."""
+    election; otherwise NO_REASON."""
     own = core.state.identity
     if core.serving or own is None:
-        return ""
+        return NO_REASON
     strangers = core.election.identities.strangers(own)
     if not strangers:
-        return _waits_for(core) or _withheld_votes(core)
+        wait = _waits_for(core)
+        return wait if wait.code else _withheld_votes(core)
     sid = core.election.identities.successor(own) or min(strangers)
     theirs = strangers[sid]
-    return (
+    return Reason(
+        "other_ensemble",
         f"the data of server {core.state.sid} belongs to ensemble {own}, but the data of server "
-        f"{sid} belongs to ensemble {theirs}. To fix it: {_remedy(sid, theirs, own)}"
+        f"{sid} belongs to ensemble {theirs}. To fix it: {_remedy(sid, theirs, own)}",
     )
 
 
@@ -116,42 +119,46 @@ def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
     return remedy
 
 
-def _waits_for(core: QuorumPeer) -> str:
+def _waits_for(core: QuorumPeer) -> Reason:
     role = core.role
     awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
     old = role.rolled_back if isinstance(role, Leader) else set()
     if role is None and core.state.rolled_back:
         old, awaited = {core.state.sid}, core.awaited_by_old_disk()
     if awaited and old:
-        return (
+        return Reason(
+            "rolled_back",
             f"server {_numbers(old)} has lost acknowledged writes, as on a rolled-back volume, and "
             "does not vote while an absent server may have them. Start server "
             f"{_numbers(awaited)}. If its data is lost, stop all servers and run "
-            "`zkd ensemble recover` on the server with the highest zxid"
+            "`zkd ensemble recover` on the server with the highest zxid",
         )
     if awaited:
-        return (
+        return Reason(
+            "empty_member",
             "an empty server does not vote while an absent server may have newer data. Start "
             f"server {_numbers(awaited)}. If that is impossible, stop the empty servers and run "
-            "`zkd ensemble recover` on the server with the highest zxid"
+            "`zkd ensemble recover` on the server with the highest zxid",
         )
     if missed := core.election.missed_lists():
-        return (
+        return Reason(
+            "old_members_absent",
             "the last active member list (members.json) also needs a majority, and includes the "
             f"servers {_numbers(missed)}. Start them. If this directory is a copy, or if the "
-            "server IDs have changed, stop all servers and run `zkd ensemble fork CONFIG` on each"
+            "server IDs have changed, stop all servers and run `zkd ensemble fork CONFIG` on each",
         )
-    return ""
+    return NO_REASON
 
 
-def _withheld_votes(core: QuorumPeer) -> str:
+def _withheld_votes(core: QuorumPeer) -> Reason:
     """Explain why a majority of running servers may have no leader, if this server can vote."""
     withheld = core.election.identities.abstaining() & core.election.electorate.voters
     if not withheld or not core.election.can_vote:
-        return ""
-    return (
+        return NO_REASON
+    return Reason(
+        "vote_withheld",
         f"there is no leader, and server {_numbers(withheld)} has withheld its vote, because its "
-        "data may be incomplete. Start all voters, and see the status of that server"
+        "data may be incomplete. Start all voters, and see the status of that server",
     )
 
 
@@ -172,11 +179,12 @@ class EpochConflict:
         """Whether this attempt to follow has failed because the leader's epoch is too low."""
 
     @property
-    def reason(self) -> str:
+    def reason(self) -> Reason:
         """Why the leader's epoch is too low to follow, and the remedy; otherwise empty."""
         if self._logged is None:
-            return ""
-        return f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
+            return NO_REASON
+        text = f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
+        return Reason("epoch_conflict", text)
 
     def report(self, output: LeaderBelow) -> None:
         """Log that the leader's epoch is below this server's, unless that was just logged."""
@@ -237,9 +245,9 @@ class DiskStall:
         self._since: float | None = None
 
     @property
-    def reason(self) -> str:
-        """The status text while the disk is stalled; otherwise empty."""
-        return "" if self._since is None else DISK_STALLED
+    def reason(self) -> Reason:
+        """The reason in the status while the disk is stalled; otherwise empty."""
+        return NO_REASON if self._since is None else Reason("disk_stalled", DISK_STALLED)
 
     def check(self, core: QuorumPeer | None, now: float) -> None:
         """Log the start or the end of a disk stall. A stall continues while storage restarts."""

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.driver import Driver
     from zkd.telemetry.logs import Log
 
+STARTING: Final = "this server is still starting"
 STOP_WITHIN_S: Final = 2.0
 """The maximum time that a stopping leader waits for a successor."""
 STEP_DOWN_EVERY_S: Final = 30.0
@@ -51,7 +52,7 @@ class LeaderMove:
     def request(self, to: int) -> None:
         self.refused = ""
         if self._driver.core is None:
-            self.refused = "this server is still starting"
+            self.refused = STARTING
             return
         self._move(to)
 

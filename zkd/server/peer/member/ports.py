@@ -143,7 +143,7 @@ class LearnerPorts:
                 await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
                 return
             except OperatorError as e:
-                log.error("quorum.bind_failed", what=e.what, where=e.where)
+                log.error("quorum.bind_failed", **e.fields())
             await asyncio.sleep(BIND_AGAIN_S)
 
     async def _move(self, role: int, before: asyncio.Task[None]) -> None:
@@ -235,7 +235,7 @@ class RelayPort:
                 return
             except OperatorError as e:
                 if not self._tried.is_set():
-                    log.error("quorum.bind_failed", what=e.what, where=e.where)
+                    log.error("quorum.bind_failed", **e.fields())
             finally:
                 self._tried.set()
             await asyncio.sleep(BIND_AGAIN_S)

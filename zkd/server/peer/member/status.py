@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.bus.queries import MoveLeader, Query, Reply, Reset, Statistics, reply
 from zkd.base.jute.quorum import Kind
 from zkd.config.derived import staleness_s
-from zkd.server.child import NOT_SERVING, Child
+from zkd.server.child import Child
 from zkd.server.peer.member.driver import Driver, now_ms
 from zkd.server.peer.member.hindrances import election_blocker
 from zkd.server.peer.member.lag import Behind, LearnerMonitor
@@ -22,8 +22,7 @@ from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.service import ClientService
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
-from zkd.server.peer.storage_link import DISK_FULL
-from zkd.telemetry.status.answers import STALE
+from zkd.telemetry.status.reasons import DISK_FULL, NO_REASON, STALE, Reason
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.learner_handler import FORWARDING, relayed
@@ -257,15 +256,15 @@ class MemberStatus:
         metrics.gauge("zkd_data_age_seconds", self._data_age_s)
         metrics.gauge("local_sessions", lambda: len(self._sessions.local))
 
-    def summary(self) -> str:
-        """Return the mode and the last zxid, for systemd's status line."""
+    def summary(self) -> tuple[bool, str]:
+        """Return whether the member serves, and its mode and last zxid for systemd's status."""
         core, service = self._driver.core, self._service
         name = mode(core, read_only=self._is_read_only()) if core is not None else "looking"
         text = f"{name} at zxid {service.seen_zxid():#x}"
         if service.begun and not self._is_stale():
-            return text
+            return True, text
         usual = "no leader" if name == "looking" else "synchronizing"
-        return f"{NOT_SERVING}, {text}: {self._hindrance() or usual}"
+        return False, f"Not serving, {text}: {self._hindrance().text or usual}"
 
     def answer(self, query: Query) -> Reply:
         """Execute a query's command (reset, move the leader), if any, and return statistics."""
@@ -290,9 +289,11 @@ class MemberStatus:
 
     def _role_statistics(self) -> dict[str, Any]:
         config, service, core = self._config, self._service, self._driver.core
+        hindrance = self._hindrance()
         answer: dict[str, Any] = {
             "accepting": service.begun and not self._is_stale(),
-            "hindrance": self._hindrance(),
+            "hindrance": hindrance.text,
+            "hindrance_code": hindrance.code,
             "zxid": service.seen_zxid(),
         }
         if region := config.region_of(config.my_id or 0):
@@ -310,24 +311,30 @@ class MemberStatus:
             answer["observer_master_id"] = self._network.connector.learner_master
         return answer
 
-    def _hindrance(self) -> str:
-        """Return what keeps this server from serving, such as a full disk; "" if nothing known."""
+    def _hindrance(self) -> Reason:
+        """Return what keeps this server from serving, such as a full disk, or NO_REASON."""
         lifecycle, core = self._lifecycle, self._driver.core
         if lifecycle.disk_full:
             return DISK_FULL
-        if lifecycle.disk_stall.reason:
+        if lifecycle.disk_stall.reason.code:
             return lifecycle.disk_stall.reason
         if self._is_stale():
             return STALE
         if lifecycle.disk.is_behind and not lifecycle.looking:
-            return "it is applying the transactions that it has missed"
+            return Reason("catching_up", "it is applying the transactions that it has missed")
         if self._network.transfers.failure and not lifecycle.looking:
-            return f"its last snapshot was not stored: {self._network.transfers.failure}"
-        blocked = "" if core is None or self._service.begun else election_blocker(core)
-        if lifecycle.looking and not blocked:
-            blocked = self._network.election.port.rejection()
+            text = f"its last snapshot was not stored: {self._network.transfers.failure}"
+            return Reason("snapshot_failed", text)
+        if self._child.progress:
+            return Reason("storage_starting", self._child.progress)
+        if core is not None and not self._service.begun:
+            blocker = election_blocker(core)
+            if blocker.code:
+                return blocker
+        if lifecycle.looking and (rejection := self._network.election.port.rejection()):
+            return Reason("member_rejected", rejection)
         outdated = lifecycle.looking and monotonic() - lifecycle.looking_since > REFUSED_S
-        return self._child.progress or blocked or ("" if outdated else lifecycle.conflict.reason)
+        return NO_REASON if outdated else lifecycle.conflict.reason
 
     def _ensemble(self, *, forget: bool) -> dict[str, Any]:
         core = self._driver.core

@@ -107,6 +107,7 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
                 raise OperatorError(
                     f"the log ends at 0x{last:x}, but a learner needs it up to 0x{upto:x}",
                     str(log.path),
+                    code="log_behind",
                 )
             if batch:
                 await writer.write(encode_history(batch))

@@ -37,6 +37,7 @@ from zkd.server.peer.wire.link_writer import (
 )
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
+from zkd.zab.faults import CLOSED, PEER_CLOSED
 
 QUEUE_BYTES_MAX = LINK_QUEUES.most
 """The default limit on the bytes in a link's send queue; above it, the connection is reset."""
@@ -471,10 +472,10 @@ class Link(asyncio.Protocol):
         self.abort(reason)
 
     def eof_received(self) -> None:
-        self.reason = self.reason or "the peer has closed the connection"
+        self.reason = self.reason or PEER_CLOSED
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.reason = self.reason or (str(exc) if exc else "closed")
+        self.reason = self.reason or (str(exc) if exc else CLOSED)
         self._end()
         if self.writer.producing is not None:
             self.writer.producing.cancel()
@@ -488,7 +489,7 @@ class Link(asyncio.Protocol):
         if not self.ended.done():
             self.ended.set_result(None)
         if not self.ready.done():
-            self.ready.set_exception(ConnectionError(self.reason or "closed"))
+            self.ready.set_exception(ConnectionError(self.reason or CLOSED))
             self.ready.exception()  # marks it as retrieved, because nobody may be waiting
 
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from zkd.server.peer.wire.compression import Deflater, Linger, stored
+from zkd.zab.faults import CLOSED
 
 WRITE_BYTES = 1 << 20
 """About how many bytes a link writes to its transport, or decompresses, in one step."""
@@ -259,7 +260,7 @@ class LinkWriter:
     def _live_transport(self) -> asyncio.Transport:
         # A TLS transport ends one iteration of the loop before it reports that.
         if not self._open or self._transport is None or self._transport.is_closing():
-            raise ConnectionError(self._end_reason or "closed")
+            raise ConnectionError(self._end_reason or CLOSED)
         return self._transport
 
 

@@ -266,6 +266,7 @@ class QuorumLogins:
                 "to other servers",
                 "quorum.auth.learnerRequireSasl",
                 "use Kerberos, or set fips-mode=false",
+                code="conflicting_keys",
             )
 
     def server(self) -> Exchange:
@@ -352,4 +353,5 @@ def _no_credentials(key: str, what: str) -> OperatorError:
         "sasl.users, sasl.keytab, java.security.auth.login.config",
         "run `zkd users add --for-servers FILE NAME` and set sasl.users=FILE; use the same file "
         "on all servers",
+        code="no_credentials",
     )

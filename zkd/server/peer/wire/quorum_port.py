@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.election import ANONYMOUS
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
@@ -98,6 +98,7 @@ class LearnerListener:
                 f"cannot bind the quorum port: {e.strerror}",
                 ", ".join(map(show, addresses)),
                 "check that the address belongs to this machine and that the port is free",
+                code=system_code(e),
             ) from e
         self._acceptor = sockets.Acceptor(self.loop, socks, self.settings.options, self._accepted)
 

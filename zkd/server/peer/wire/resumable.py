@@ -224,7 +224,9 @@ class Spools:
         while not link.closed and (data := spool.read(offset, part_bytes)) is not None:
             now = link.loop.time()
             if not data and now - moved > stall_s:
-                raise OperatorError(f"the snapshot process wrote nothing for {stall_s:g} s")
+                raise OperatorError(
+                    f"the snapshot process wrote nothing for {stall_s:g} s", code="timeout"
+                )
             if data or now - sent > KEEP_ALIVE_S:
                 await writer.write(encode(Kind.SNAP_PART, offset, data), compressible=False)
                 offset += len(data)

@@ -32,7 +32,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.base.units import WAIT_MAX_S
@@ -87,7 +87,7 @@ class Descriptor:
     def _wait(self, event: int) -> None:
         self._poll.register(self.fd, event)
         if not self._poll.poll(None if self._stall_s is None else self._stall_s * 1000):
-            raise OperatorError(f"no data was transferred for {self._stall_s:g} s")
+            raise OperatorError(f"no data was transferred for {self._stall_s:g} s", code="timeout")
 
     def read(self, size: int, /) -> bytes:
         """Return the next bytes; b"" at the end."""
@@ -119,8 +119,11 @@ class Descriptor:
 
 def _ended(error: OSError) -> OperatorError:
     if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
-        return OperatorError(f"the spool file in dataDir cannot be written: {error.strerror}")
-    return OperatorError(f"the connection was closed: {error.strerror}")
+        return OperatorError(
+            f"the spool file in dataDir cannot be written: {error.strerror}",
+            code=system_code(error),
+        )
+    return OperatorError(f"the connection was closed: {error.strerror}", code="connection_lost")
 
 
 SEAL_BYTES: Final = 32
@@ -174,7 +177,9 @@ class FrameReader:
         while len(rest) <= SEAL_BYTES and (more := self.read(1)):
             rest += more
         if rest != self._hash.digest():
-            raise OperatorError("the checksum of the whole snapshot is wrong", _WHERE)
+            raise OperatorError(
+                "the checksum of the whole snapshot is wrong", _WHERE, code="snapshot_damaged"
+            )
 
 
 class Control:
@@ -259,7 +264,7 @@ def main(argument: str) -> int:
         error = _attempt(job, control)
         if error is not None:
             damaged = job.send and isinstance(error, TreeDamaged)
-            control.send(error=[error.what, error.where, error.mend], damaged=damaged)
+            control.send(error=error.fields(), damaged=damaged)
     except SupervisorGone:
         return 1
     return 0 if error is None else 1
@@ -270,7 +275,7 @@ def _attempt(job: Job, control: Control) -> OperatorError | None:
     try:
         (send if job.send else receive)(job, control)
     except FormatError as e:
-        return OperatorError(e.what, e.where)
+        return OperatorError(e.what, e.where, code=e.code)
     except OperatorError as e:
         return e
     except apsw.CorruptError as e:
@@ -278,7 +283,7 @@ def _attempt(job: Job, control: Control) -> OperatorError | None:
     except (apsw.Error, OSError) as e:
         if is_full(e) and not job.send:
             what = "the disk is full: the leader's snapshot does not fit beside this member's tree"
-            return OperatorError(what, job.data_dir, MEND_NO_ROOM)
+            return OperatorError(what, job.data_dir, MEND_NO_ROOM, code="disk_full")
         return OperatorError(f"{type(e).__name__}: {e}", job.data_dir)
     return None
 

@@ -299,7 +299,8 @@ class SnapshotChild:
         line, _, self._buffer = self._buffer.partition(b"\n")
         message: dict[str, Any] = json.loads(line)
         if "error" in message:
-            raise (RowDamaged if message["damaged"] else OperatorError)(*message["error"])
+            error = OperatorError(**message["error"])
+            raise RowDamaged(error.what, error.where, error.mend) if message["damaged"] else error
         return message
 
     async def take(self, size: int) -> bytes:

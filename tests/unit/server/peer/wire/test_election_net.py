@@ -12,7 +12,7 @@ import pytest
 from election_ports import Group, security
 from net_support import LOCAL, OnLoop, free_port, has_ipv6, until
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.system import lookups
 from zkd.server.peer.wire import sockets
 
@@ -223,7 +223,7 @@ def test_a_port_that_is_taken_is_tried_again_then_reported(
             with socket.socket() as taken:
                 taken.bind(group.members[1][0])
                 taken.listen()
-                with pytest.raises(OperatorError, match="election port"):
+                with raises("port_in_use", "election"):
                     await group.start(1, bind_retry=2)
                 assert len(tries) == 2
                 starting = asyncio.ensure_future(group.start(1, bind_retry=0))

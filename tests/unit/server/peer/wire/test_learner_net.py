@@ -13,6 +13,7 @@ import pytest
 from election_ports import Raw, security
 from net_support import FIRST, LOCAL, Events, OnLoop, Pair, free_port, until
 
+from tests.harness.errors import raises
 from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
@@ -22,6 +23,7 @@ from zkd.server.peer.wire.history import history
 from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.storage.txnlog.log import LogWriter
+from zkd.zab.faults import PEER_CLOSED
 
 
 def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLoop) -> None:
@@ -39,7 +41,7 @@ def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLo
             pair.leader.close("enough")
             await until(lambda: pair.at_learner.closed and pair.at_leader.closed)
             assert pair.at_leader.closed == ["enough"]
-            assert ["peer has closed" in why for why in pair.at_learner.closed] == [True]
+            assert pair.at_learner.closed == [PEER_CLOSED]
             pair.leader.send(b"nobody reads it")
             assert pair.leader.writer.queued_bytes == 0
             assert not pair.listener.links
@@ -126,7 +128,7 @@ def test_a_slow_learner_holds_up_nobody_and_is_told_when_too_much_waits(on_loop:
                 await asyncio.sleep(0)
             took_s = loop.time() - began
             await until(lambda: pair.at_leader.closed)
-            assert "too slow" in pair.at_leader.closed[0]
+            assert "slow" in pair.at_leader.closed[0]
             other = await connect(
                 loop, pair.listener.listening, LinkSettings(), Events(), within_s=5
             )
@@ -212,7 +214,7 @@ def test_silence_ends_a_link_but_not_while_nobody_reads(on_loop: OnLoop) -> None
             began = loop.time()
             await until(lambda: pair.at_leader.closed)
             took_s = loop.time() - began
-            assert pair.at_leader.closed == ["no data for 0.1 s"]
+            assert ["0.1 s" in reason for reason in pair.at_leader.closed] == [True]
             return took_s
 
     assert quickest(lambda: on_loop(work()), 1) <= 1
@@ -269,7 +271,7 @@ def test_the_port_exists_only_while_it_is_wanted(on_loop: OnLoop) -> None:
         async with Pair() as pair:
             where = pair.listener.listening
             taken = LearnerListener(asyncio.get_running_loop(), LinkSettings(), Events())
-            with pytest.raises(OperatorError, match="quorum port"):
+            with raises("port_in_use", "quorum"):
                 await taken.start(where)
             await taken.close("never began")
             await pair.listener.close("leads no more")
@@ -449,7 +451,7 @@ def test_history_is_read_from_the_log(on_loop: OnLoop, tmp_path: Path) -> None:
             assert pair.at_learner.packets[:-1] == expected
             pair.leader.produce(history(tmp_path, 450, 600))
             await until(lambda: pair.at_leader.closed)
-            assert "ends at 0x1f4" in pair.at_leader.closed[0]
+            assert "0x1f4" in pair.at_leader.closed[0]
 
     on_loop(work())
     log.close()

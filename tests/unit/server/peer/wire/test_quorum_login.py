@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from net_support import LOOPS, Events, MakeConfig, Pair, run, until
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import encode_commits
 from zkd.base.sasl import users
@@ -121,9 +121,9 @@ def test_a_stranger_is_told_and_then_kept_out(config: MakeConfig) -> None:
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         server = QuorumLogins(config(), loop).server()
         client = QuorumLogins(config("guessed"), loop).client("zk2.example.com")
-        with pytest.raises(Malformed, match=r"rejected .*credentials"):
+        with pytest.raises(Malformed, match="credentials"):
             await meet(client, server)
-        with pytest.raises(Malformed, match="wrong password"):
+        with pytest.raises(Malformed, match="password"):
             server.feed(b"")
 
     on_loop(work)
@@ -254,9 +254,9 @@ def test_what_is_missing_is_told_at_the_start(config: MakeConfig, tmp_path: Path
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         empty = tmp_path / "empty.yaml"
         users.write(empty, {})
-        with pytest.raises(OperatorError, match="no other server"):
+        with raises("no_credentials", "quorum.auth.enableSasl"):
             QuorumLogins(config(**{"sasl.users": str(empty)}), loop)
-        with pytest.raises(OperatorError, match="fips-mode"):
+        with raises("conflicting_keys", "fips-mode"):
             QuorumLogins(config(**{"fips-mode": "true"}), loop)
         sides = ("quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl")
         accepting = config(**{"fips-mode": "true"}, **dict.fromkeys(sides, "false"))

@@ -285,10 +285,10 @@ def test_both_sides_discard_a_snapshot_that_is_not_resumed(
 @pytest.mark.parametrize(
     ("damage", "complaint"),
     [
-        (lambda kind, at, data: (kind, at, data[::-1]), "the compressed stream is damaged"),
-        (lambda kind, at, data: (kind, at + 1, data), "SNAPPART at byte"),
-        (lambda kind, at, data: (kind, at, None), "unexpected end of file"),
-        (lambda kind, at, data: (Kind.PING, at, None), "PING within a snapshot"),
+        (lambda kind, at, data: (kind, at, data[::-1]), "compressed"),
+        (lambda kind, at, data: (kind, at + 1, data), r"SNAPPART\D+\d+\D+\d+"),
+        (lambda kind, at, data: (kind, at, None), r"byte \d+: "),
+        (lambda kind, at, data: (Kind.PING, at, None), "PING"),
     ],
     ids=["bytes", "offset", "end", "kind"],
 )

@@ -96,7 +96,7 @@ def test_an_aborted_handshake_has_a_reason(
         with listener, socket.create_connection(listener.getsockname()) as theirs:
             ours, _ = await loop.sock_accept(listener)
             theirs.sendall(sent)
-        with pytest.raises(OSError, match=r"closed during .*handshake"):
+        with pytest.raises(OSError, match="handshake"):
             await sockets.adopt(loop, Made(), ours, tls, None)
 
     on_loop(work())

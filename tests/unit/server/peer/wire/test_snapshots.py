@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -128,13 +127,10 @@ def test_a_tree_that_is_large_is_sent_at_the_pace_of_the_learner(
 @pytest.mark.parametrize(
     ("damage", "why"),
     [
-        (
-            lambda s: s[:40] + b"\x7f" + s[41:],
-            "byte|unexpected end|twice|missing|path|no data was transferred",
-        ),
-        (lambda s: s[:-1] + b"E" + AFTER * 10, "signature"),
-        (lambda s: s[: len(s) // 2], "no data was transferred|closed|unexpected end"),
-        (lambda s: b"", "no data was transferred|closed"),
+        (lambda s: s[:40] + b"\x7f" + s[41:], "file_damaged truncated timeout"),
+        (lambda s: s[:-1] + b"E" + AFTER * 10, "file_damaged"),
+        (lambda s: s[: len(s) // 2], "timeout connection_lost truncated"),
+        (lambda s: b"", "timeout connection_lost"),
     ],
 )
 @pytest.mark.parametrize("secure", [False, True])
@@ -156,10 +152,11 @@ def test_a_bad_or_cut_stream_leaves_everything_as_it_was(
         async with Pair(settings, settings) as pair:
             pair.leader.send(encode(Kind.SNAP, ZXID + 1) + stream)
             await until(lambda: pair.at_learner.packets)
-            with pytest.raises((OperatorError, ConnectionError), match=why):
+            with pytest.raises((OperatorError, ConnectionError)) as raised:
                 await receive_snapshot(
                     pair.learner, ZXID + 1, SnapshotSettings(learner, learner, TREE, stall_s=0.3)
                 )
+            assert getattr(raised.value, "code", "connection_lost") in why.split(), raised.value
             assert pair.learner.closed
             await until(lambda: pair.at_leader.closed)
         assert children() == []
@@ -182,9 +179,12 @@ def test_a_leader_that_goes_away_is_noticed(on_loop: OnLoop, tmp_path: Path) -> 
             )
             await until(lambda: children())
             pair.leader.close("leads no more")
-            why = r"unexpected end|ended|reset"
-            with pytest.raises((OperatorError, ConnectionError), match=why):
+            with pytest.raises((OperatorError, ConnectionError)) as raised:
                 await receiving
+            assert getattr(raised.value, "code", "connection_lost") in (
+                "truncated",
+                "connection_lost",
+            )
         assert children() == []
         assert len(list(learner.glob("tree-*.db"))) == 1
 
@@ -225,7 +225,7 @@ def test_a_learner_that_does_not_read_is_given_up(on_loop: OnLoop, tmp_path: Pat
             pair.learner.pause_reading()
             await send_snapshot(pair.leader, SnapshotSettings(leader, leader, stall_s=0.2))
             await until(lambda: pair.at_leader.closed)
-            assert re.search(r"no data .* 0\.2 s", pair.at_leader.closed[0])
+            assert "0.2 s" in pair.at_leader.closed[0]
 
     on_loop(work())
 

@@ -1,0 +1,70 @@
+"""The reasons that a server gives for refusing clients or writes, and their lines in `srvr`.
+
+Each reason has a code for programs and a sentence for people. `srvr` shows the sentence after a
+label, and the code in the next line. docs/admin.md lists the codes.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+REASON: Final = "Reason: "
+"""The label of the reason why the server serves no clients."""
+WRITES_WAIT: Final = "Writes wait: "
+"""The label of the reason why a serving server takes no writes."""
+PROBLEM: Final = "Problem: "
+"""The label of any other problem that must be visible without the metrics."""
+CODE: Final = "Code: "
+KEPT: Final = "Clients that still read: "
+"""The label of the number of clients that a server without a leader still answers."""
+
+
+class Reason(NamedTuple):
+    """Why a server refuses clients or writes, or needs an operator. Empty if nothing is wrong."""
+
+    code: str = ""
+    text: str = ""
+
+
+NO_REASON: Final = Reason()
+NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")
+DISK_FULL: Final = Reason("disk_full", "the disk is full")
+STALE: Final = Reason("data_too_old", "its data is older than observer.maxStaleness")
+"""The reason of an observer that has a role, and refuses all clients even so."""
+
+_BEGINNINGS_UP_TO_1_1: Final = {
+    "no leader": "no_leader",
+    "it takes over the leader's data": "synchronizing",
+    "the disk is full": "disk_full",
+    "its data is older than observer.maxStaleness": "data_too_old",
+    "the tree has no room to grow": "tree_full",
+    "the last reload was refused": "reload_refused",
+}
+_KEPT_UP_TO_1_1: Final = "; new connections are refused; clients that still read: "
+"""The texts of zkd 1.1 and earlier, which sent no codes. These texts never change."""
+
+
+def received(text: str, code: str | None) -> Reason:
+    """Return the reason that a server has sent. `code` is None if its release sends no codes."""
+    if code is None:
+        known = _BEGINNINGS_UP_TO_1_1.items()
+        code = next((code for beginning, code in known if text.startswith(beginning)), "")
+    return Reason(code, text)
+
+
+def as_lines(label: str, reason: Reason) -> list[str]:
+    """Return the lines of `srvr` for a reason; none for NO_REASON."""
+    return [f"{label}{reason.text}", f"{CODE}{reason.code}"] if reason.text else []
+
+
+def reasons_in(srvr: str, label: str) -> list[Reason]:
+    """Return the reasons with this label in an answer to `srvr`."""
+    found = re.finditer(rf"^{label}(.*)(?:\n{CODE}(.*))?", srvr, re.MULTILINE)
+    return [received(match[1], match[2]) for match in found]
+
+
+def kept_in(srvr: str) -> int:
+    """Return how many clients a server without a leader still answers, according to `srvr`."""
+    match = re.search(rf"(?:^{KEPT}|{_KEPT_UP_TO_1_1})(\d{{1,9}})$", srvr, re.MULTILINE)
+    return int(match[1]) if match else 0
