@@ -24,6 +24,7 @@ from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import past_tree, subtree_nodes
 from zkd.ops.diagnosis.znodes import DiffCounts, differences
+from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
 
 LINES_COMPARED: Final = 5000
@@ -129,8 +130,8 @@ def diff(
                 for difference in changes:
                     print(difference_line(difference))
                     if with_data and (difference[1] or "data" in difference[2]):
-                        nodes = first.node(difference[0]), second.node(difference[0])
-                        for line in data_lines(*(node and node[0] for node in nodes)):
+                        nodes = node_at(first, difference[0]), node_at(second, difference[0])
+                        for line in data_lines(*(node and node.data for node in nodes)):
                             print(f"    {line}")
                 print(
                     f"{counts.only_in_a} only in A (0x{first.zxid:x}), {counts.only_in_b} only in "

@@ -39,7 +39,8 @@ class ChangedNodes(Mapping[str, Node | None]):
         node = self._nodes[path]
         if node is None or path not in self._places:
             return node
-        return os.pread(self._descriptor(), *self._places[path]), node[1], node[2]
+        _, stat, acl = node
+        return os.pread(self._descriptor(), *self._places[path]), stat, acl
 
     def __setitem__(self, path: str, node: Node | None) -> None:
         self._room += len(_data(self._nodes.get(path)))
@@ -50,7 +51,8 @@ class ChangedNodes(Mapping[str, Node | None]):
                 if os.pwrite(self._descriptor(), data, offset) == len(data):
                     self._places[path] = len(data), offset
                     self._end = max(self._end, offset + len(data))
-                    node = None, node[1], node[2]
+                    _, stat, acl = node
+                    node = None, stat, acl
         self._room -= len(_data(node))
         self._nodes[path] = node
 

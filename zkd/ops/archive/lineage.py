@@ -17,6 +17,7 @@ from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import time_of
 from zkd.ops.archive.timeline import Timeline
 from zkd.storage.snapshots.renewal import related
+from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import RowSource, TreeReader, subtree
 from zkd.storage.treefile.schema import join
 from zkd.storage.txnlog.log import LogReader
@@ -186,8 +187,8 @@ def share_a_znode(past: TreeReader, present: RowSource, log: LogReader | None = 
     for parent, name, _, stat, _ in islice(subtree(past, ROOT), COMPARED_NODES):
         if (birth := _birth(stat)) == (0, 0):
             continue
-        node = present.node(join(parent, name))
-        if node is not None and birth == _birth(node[1]):
+        node = node_at(present, join(parent, name))
+        if node is not None and birth == _birth(node.stat):
             return True
         if log is not None and (body := log.intact_body(birth[0])) and time_of(body) == birth[1]:
             return True

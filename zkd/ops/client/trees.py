@@ -23,8 +23,8 @@ from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.plugins.trees import TreeSource
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.repair.check import Progress
-from zkd.storage.treefile.reader import TreeReader, subtree
-from zkd.storage.treefile.schema import join
+from zkd.storage.treefile.named import subtree_rows
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings
 
 
@@ -59,4 +59,4 @@ def past_tree(point: Point, below: str, progress: Progress) -> Iterator[TreeRead
 
 def subtree_nodes(reader: TreeReader, path: str) -> Iterator[SnapshotNode]:
     """Yield the znodes at and below a path, sorted by parent and then by name."""
-    return (SnapshotNode(join(row[0], row[1]), *row[2:]) for row in subtree(reader, path))
+    return (SnapshotNode(row.path, *row.node) for row in subtree_rows(reader, path))

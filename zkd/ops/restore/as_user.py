@@ -20,8 +20,8 @@ from zkd.base.jute.protocol import Op, Perm
 from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import ZnodeChange
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
-from zkd.storage.treefile.reader import Node, Row, RowSource
-from zkd.storage.treefile.schema import join
+from zkd.storage.treefile.named import NamedNode, NamedRow, node_at
+from zkd.storage.treefile.reader import RowSource
 from zkd.tree import acl as acls
 from zkd.tree import ephemeral, rewrite
 from zkd.tree.paths import parent_and_name
@@ -56,15 +56,15 @@ class User:
     may: Callable[[bytes | None, int, str], bool]
     may_read_deleted: Callable[[str, bytes | None], bool] | None
 
-    def may_read(self, path: str, present: Node | None, past: Node | None) -> bool:
+    def may_read(self, path: str, present: NamedNode | None, past: NamedNode | None) -> bool:
         """Whether the user may read what is at a path now, and what was there."""
-        if present is not None and not self.may(present[2], Perm.READ, path):
+        if present is not None and not self.may(present.acl, Perm.READ, path):
             return False
         if past is None:
             return True
         if present is not None and _is_same_znode(present, past):
-            return self.may(past[2], Perm.READ, path)
-        return self.may_read_deleted is not None and self.may_read_deleted(path, past[2])
+            return self.may(past.acl, Perm.READ, path)
+        return self.may_read_deleted is not None and self.may_read_deleted(path, past.acl)
 
 
 class Step(NamedTuple):
@@ -132,14 +132,14 @@ class Reducer:
         self._created: Counter[str] = Counter()
         """The number of created children of each znode that is created or gets a child."""
 
-    def leaves(self, present: Row | None, past: Row | None) -> bool:
+    def leaves(self, present: NamedRow | None, past: NamedRow | None) -> bool:
         """Whether to leave a znode unchanged, because the user may not read it or one of its
         ancestors."""
         row = present or past
         assert row is not None
-        path = join(row[0], row[1])
+        path = row.path
         parent = parent_and_name(path)[0]
-        now, then = (None if row is None else row[2:] for row in (present, past))
+        now, then = (None if row is None else row.node for row in (present, past))
         if parent in self._listed and self._user.may_read(path, now, then):
             self._listed.add(path)
             if now is not None and then is not None and self._has_other_type(now, then):
@@ -180,7 +180,8 @@ class Reducer:
         return self._plan
 
     def _create(self, path: str) -> None:
-        parent, (data, stat, acl) = parent_and_name(path)[0], _node(self._past, path)
+        parent = parent_and_name(path)[0]
+        data, stat, acl = node = _node(self._past, path)
         if not self._parent_grants(path, Perm.CREATE):
             self._skip(path, UNWRITABLE)
             return
@@ -190,14 +191,14 @@ class Reducer:
         elif self._kind(stat) == ephemeral.TTL:
             op, tail = Op.CREATE_TTL, int_(_TTL_FLAGS) + long(ephemeral.ttl_ms(owner(stat)))
         body = string(path) + buffer(data) + acls.expand(acl) + tail
-        self._add(Step(CREATE, path), [Write(op, body, path)], None, (data, stat, acl))
+        self._add(Step(CREATE, path), [Write(op, body, path)], None, node)
         self._acls[path] = acl
         self._created.update({parent: 1, path: 0})
 
     def _delete(self, path: str) -> None:
         node = _node(self._present, path)
         if path not in self._occupied and self._parent_grants(path, Perm.DELETE):
-            body = string(path) + int_(int_at(node[1], VERSION))
+            body = string(path) + int_(int_at(node.stat, VERSION))
             self._add(Step(DELETE, path), [Write(Op.DELETE, body, path)], node, None)
             return
         self._skip(path, NOT_EMPTY if path in self._occupied else UNWRITABLE)
@@ -228,15 +229,15 @@ class Reducer:
                 return
         if ops := {write.op for write in writes}:
             detail = "both" if len(ops) > 1 else "data" if Op.SET_DATA in ops else "acl"
-            self._add(Step(CHANGE, path, detail), writes, node, (data, stat, acl))
+            self._add(Step(CHANGE, path, detail), writes, node, NamedNode(data, stat, acl))
             self._acls[path] = acl
 
     def _counters(self) -> Iterator[bytes]:
         """The counters that the creates leave behind their past values. A container without
         children keeps its counter, because the server removes a used container that is empty."""
         for path, created in self._created.items():
-            stat, now = _node(self._past, path)[1], self._present.node(path)
-            reached = wrap_int(created + (0 if now is None else int_at(now[1], CVERSION)))
+            stat, now = _node(self._past, path).stat, node_at(self._present, path)
+            reached = wrap_int(created + (0 if now is None else int_at(now.stat, CVERSION)))
             is_unused = not created and self._kind(stat) == ephemeral.CONTAINER
             if rewrite.is_ahead(int_at(stat, CVERSION), reached) and not is_unused:
                 yield rewrite.set_counter(path, int_at(stat, CVERSION))
@@ -245,45 +246,45 @@ class Reducer:
         """Whether the parent can have children after the writes so far, and grants `perms`."""
         parent = parent_and_name(path)[0]
         if parent not in self._acls:
-            node = self._present.node(parent)
-            if node is None or self._kind(node[1]) == ephemeral.NORMAL:
+            node = node_at(self._present, parent)
+            if node is None or self._kind(node.stat) == ephemeral.NORMAL:
                 return False
-            self._acls[parent] = node[2]
+            self._acls[parent] = node.acl
         return self._user.may(self._acls[parent], perms, path)
 
-    def _has_other_type(self, now: Node, then: Node) -> bool:
+    def _has_other_type(self, now: NamedNode, then: NamedNode) -> bool:
         is_whole = not self._only_missing and self._op is None
-        is_compared = is_whole and self._kind(now[1]) != ephemeral.NORMAL
-        return is_compared and owner(now[1]) != owner(then[1])
+        is_compared = is_whole and self._kind(now.stat) != ephemeral.NORMAL
+        return is_compared and owner(now.stat) != owner(then.stat)
 
     def _kind(self, stat: bytes) -> int:
         return ephemeral.kind(owner(stat), self._settings)
 
     def _add(
-        self, step: Step, writes: list[Write], before: Node | None, after: Node | None
+        self, step: Step, writes: list[Write], before: NamedNode | None, after: NamedNode | None
     ) -> None:
         self._plan.steps.append(step)
         self._plan.writes += writes
         if before is not None and after is not None and self._compared < COMPARED_MAX:
             self._compared += 1
-        elif before is not None and before[0]:  # the size of a plan does not bound this data
-            if after is not None and after[0] == before[0]:
-                after = placeholder(len(before[0])), after[1], after[2]
-            before = placeholder(len(before[0])), before[1], before[2]
+        elif before is not None and before.data:  # the size of a plan does not bound this data
+            if after is not None and after.data == before.data:
+                after = after._replace(data=placeholder(len(before.data)))
+            before = before._replace(data=placeholder(len(before.data)))
         self._plan.changes.append(ZnodeChange(step.path, before, after))
         if before is not None:
-            self._plan.seen[step.path] = before[1]
+            self._plan.seen[step.path] = before.stat
 
     def _skip(self, path: str, reason: str) -> None:
         self._plan.steps.append(Step(SKIP, path, reason))
 
 
-def _is_same_znode(one: Node, other: Node) -> bool:
-    return one[1][CZXID:MZXID] == other[1][CZXID:MZXID]
+def _is_same_znode(one: NamedNode, other: NamedNode) -> bool:
+    return one.stat[CZXID:MZXID] == other.stat[CZXID:MZXID]
 
 
-def _node(tree: RowSource, path: str) -> Node:
-    node = tree.node(path)
+def _node(tree: RowSource, path: str) -> NamedNode:
+    node = node_at(tree, path)
     assert node is not None, "a plan names only znodes of its trees"
     return node
 

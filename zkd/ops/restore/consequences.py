@@ -16,8 +16,7 @@ from zkd.base.escape import printable
 from zkd.base.jute.protocol import Perm, letters
 from zkd.base.omitted import is_omitted, size_of
 from zkd.plugins.trees import CurrentTree
-from zkd.storage.treefile.reader import Node, subtree
-from zkd.storage.treefile.schema import join
+from zkd.storage.treefile.named import NamedNode, node_at, subtree_rows
 from zkd.tree import acl as acls
 from zkd.tree import quota
 from zkd.tree.acl_change import gained
@@ -78,23 +77,23 @@ class ZnodeChange(NamedTuple):
     """One znode before and after a step of a restore; None where it does not exist."""
 
     path: str
-    before: Node | None
-    after: Node | None
+    before: NamedNode | None
+    after: NamedNode | None
 
     @property
     def growth(self) -> tuple[int, int]:
         """The added znodes and bytes. An omitted value is never written."""
-        before, after = (size_of(node[0]) if node else 0 for node in (self.before, self.after))
-        is_kept = self.after is not None and is_omitted(self.after[0])
+        before, after = (size_of(node.data) if node else 0 for node in (self.before, self.after))
+        is_kept = self.after is not None and is_omitted(self.after.data)
         return (self.before is None) - (self.after is None), 0 if is_kept else after - before
 
     @property
     def metadata(self) -> int:
         """The bytes of a new path or a longer ACL, as `TenantUsage.refusal` takes them."""
-        size = 0 if self.after is None else len(self.after[2] or b"")
+        size = 0 if self.after is None else len(self.after.acl or b"")
         if self.before is None:
             return max(size, len(self.path.encode()))
-        return size if size > len(self.before[2] or b"") else 0
+        return size if size > len(self.before.acl or b"") else 0
 
 
 @lru_cache(maxsize=1024)
@@ -131,8 +130,8 @@ def exceeded_limits(
     """The limits that the changes exceed, or exceed further. `changes` yields those whose paths
     begin with a text, in their order. `at_peak`: a limit also counts on the way to the end.
     Raises RowDamaged, also for znodes that do not change."""
-    stored = {join(*row[:2]): row[2] for row in subtree(present, QUOTA)}
-    restored = {change.path: change.after and change.after[0] for change in changes(QUOTA)}
+    stored = {row.path: row.data for row in subtree_rows(present, QUOTA)}
+    restored = {change.path: change.after and change.after.data for change in changes(QUOTA)}
     old, new = _quotas(stored), _quotas(stored | restored)
     owners = {path: tenant for tenant in tenants for path in tenant.paths}
     by_quota: dict[str, _Growth] = defaultdict(_Growth)
@@ -195,7 +194,8 @@ def _upwards(path: str) -> Iterator[str]:
 def _usage(present: CurrentTree, top: str) -> tuple[int, int]:
     """The znodes and bytes of a subtree."""
     count = SubtreeCount(top)
-    for path, node in present.changed.items():
+    for path in present.changed:
         if f"{path}/".startswith(f"{top}/"):
-            count.note_change(path, b"" if node is None else node[1])
+            node = node_at(present, path)
+            count.note_change(path, b"" if node is None else node.stat)
     return count.run(present.reader)

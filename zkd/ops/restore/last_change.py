@@ -15,6 +15,7 @@ from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.local.histories import server_history
 from zkd.ops.restore.past import PastTree, RestoreSource
+from zkd.storage.treefile.named import node_at
 from zkd.tree import ephemeral
 from zkd.tree.stat import owner
 
@@ -50,11 +51,11 @@ class LastChange:
     def require_restorable(self, past: PastTree, server: Config) -> None:
         """Raises OperatorError if the znode was missing or ephemeral in `past`, the tree of
         `source`."""
-        node = past.reader.node(self.entry.path)
+        node = node_at(past.reader, self.entry.path)
         if node is None and not self.is_deletion:
             what = f"this znode has not changed since its creation at 0x{self.entry.zxid:x}"
             raise OperatorError(what, self.entry.path, "to undo the creation, delete the znode")
-        if node and ephemeral.kind(owner(node[1]), tree_settings(server)) == ephemeral.NORMAL:
+        if node and ephemeral.kind(owner(node.stat), tree_settings(server)) == ephemeral.NORMAL:
             what = "an ephemeral znode cannot be restored"
             raise OperatorError(what, self.entry.path, "its client must write it again")
 

@@ -48,8 +48,8 @@ from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import Progress
 from zkd.storage.repair.recovery import explained
 from zkd.storage.snapshots.difference import Difference, Leaves
-from zkd.storage.treefile.reader import Row, RowSource
-from zkd.storage.treefile.schema import join
+from zkd.storage.treefile.named import NamedRow, node_at
+from zkd.storage.treefile.reader import RowSource
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import ephemeral, rewrite
 from zkd.tree.paths import ROOT, parent_and_name
@@ -185,14 +185,14 @@ def _with_removable_parents(
     settings = tree_settings(server)
 
     def creates(path: str) -> Iterator[bytes]:
-        node = past.node(path)
-        if node is None or is_omitted(node[0]):
+        node = node_at(past, path)
+        if node is None or is_omitted(node.data):
             return
         data, stat, acl = node
         if ephemeral.kind(owner(stat), settings) not in (ephemeral.CONTAINER, ephemeral.TTL):
             return
         yield from creates(above := parent_and_name(path)[0])
-        counter = int_at(parent[1], CVERSION) if (parent := past.node(above)) else 0
+        counter = int_at(parent.stat, CVERSION) if (parent := node_at(past, above)) else 0
         version = int_at(stat, VERSION)
         part = rewrite.create(
             path, data, acl, raw_owner=owner(stat), version=version, parents_counter=counter
@@ -212,8 +212,8 @@ def _with_removable_parents(
             continue
         yield from creates(last := parent)
         yield part
-        if (node := past.node(parent)) is not None:
-            yield rewrite.set_counter(parent, int_at(node[1], CVERSION))
+        if (node := node_at(past, parent)) is not None:
+            yield rewrite.set_counter(parent, int_at(node.stat, CVERSION))
 
 
 @contextmanager
@@ -257,14 +257,14 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server
     def changes(prefix: str) -> Iterator[ZnodeChange]:
         for verb, path in plan.steps():
             if path.startswith(prefix):
-                before = None if verb == CREATE else present.node(path)
-                yield ZnodeChange(path, before, None if verb == DELETE else past.node(path))
+                before = None if verb == CREATE else node_at(present, path)
+                yield ZnodeChange(path, before, None if verb == DELETE else node_at(past, path))
 
     widened = []
     for verb, path in plan.steps():
         if verb == CHANGE or (verb == CREATE and plan.replaced):
-            now, then = present.node(path), past.node(path)
-            if now and then and (gained := gains(now[2], then[2])):
+            now, then = node_at(present, path), node_at(past, path)
+            if now and then and (gained := gains(now.acl, then.acl)):
                 widened.append(WidenedAcl(path, gained))
     try:
         exceeded = exceeded_limits(changes, present, server.tenants)
@@ -313,36 +313,36 @@ def planned(
 
 def _require_no_ephemeral_above(path: str, present: RowSource, settings: TreeSettings) -> None:
     while path != ROOT:
-        node = present.node(path := parent_and_name(path)[0])
-        if node is not None and ephemeral.kind(owner(node[1]), settings) == ephemeral.NORMAL:
+        node = node_at(present, path := parent_and_name(path)[0])
+        if node is not None and ephemeral.kind(owner(node.stat), settings) == ephemeral.NORMAL:
             what = "this ancestor is now ephemeral, so it cannot have children"
             raise OperatorError(what, path, "stop its client, or delete it")
 
 
-def _existing(settings: TreeSettings, present: Row | None, wanted: Row | None) -> bool:
+def _existing(settings: TreeSettings, present: NamedRow | None, wanted: NamedRow | None) -> bool:
     """Leaves alone every znode that exists. The comparison itself keeps and reports an ephemeral
     that is in the way of children."""
-    if present is not None and wanted is not None and num_children(wanted[3]):
-        return ephemeral.kind(owner(present[3]), settings) != ephemeral.NORMAL
+    if present is not None and wanted is not None and num_children(wanted.stat):
+        return ephemeral.kind(owner(present.stat), settings) != ephemeral.NORMAL
     return present is not None
 
 
-def _other_than(path: str, present: Row | None, wanted: Row | None) -> bool:
+def _other_than(path: str, present: NamedRow | None, wanted: NamedRow | None) -> bool:
     """Leaves alone every znode except this one."""
-    return wanted is None or join(wanted[0], wanted[1]) != path
+    return wanted is None or wanted.path != path
 
 
 def _not_left_over(first: Plan, began: int) -> Leaves:
     """Return the `Leaves` function of the second pass, after a first pass that began at the zxid
     `began`."""
 
-    def leaves(present: Row | None, wanted: Row | None) -> bool:
+    def leaves(present: NamedRow | None, wanted: NamedRow | None) -> bool:
         if wanted is None or present is None:
             return True
-        path = join(wanted[0], wanted[1])
+        path = wanted.path
         above = (path[:at] for at in range(len(path) + 1) if path[at : at + 1] in ("/", ""))
         is_replaced = bool(first.replaced) and not first.replaced.isdisjoint(above)
-        created, changed = (int.from_bytes(present[3][at : at + 8]) for at in (CZXID, MZXID))
+        created, changed = (int.from_bytes(present.stat[at : at + 8]) for at in (CZXID, MZXID))
         if is_replaced and changed <= began:  # a new child has prevented its deletion
             return False
         return created <= began or changed != created

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkd.base.jute.changes import CLOSED, EXPIRED, MULTI, REAPED
 from zkd.config import Config
@@ -15,61 +15,69 @@ from zkd.ops.sql.conditions import Condition, bounds, equal_text, in_ms, prefix
 from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.storage.treefile.schema import signed
 
-Row = tuple[HistoryEntry, int]
-"""A change, and its number among the changes of its znode in its transaction."""
+
+class Row(NamedTuple):
+    """A change, and its number among the changes of its znode in its transaction."""
+
+    change: HistoryEntry
+    step: int
 
 
 def _address(row: Row) -> str | None:
-    return None if row[0].caller is None else row[0].caller.address
+    return None if row.change.caller is None else row.change.caller.address
 
 
 def _identity(row: Row) -> str | None:
-    return None if row[0].caller is None else row[0].caller.identity or None
+    return None if row.change.caller is None else row.change.caller.identity or None
 
 
 def _session(row: Row) -> int | None:
-    return signed(row[0].session) or None
+    return signed(row.change.session) or None
 
 
 def _data(row: Row) -> bytes | None:
-    return None if row[0].omitted else row[0].data
+    return None if row.change.omitted else row.change.data
 
 
 VIEW: Final = View(
     "history",
     "One row for each change of a znode, as far back as the history reaches.",
     [
-        Column("time", TIME, "when it was made", lambda row: time_of(row[0].time_ms), 1e6),
-        Column("time_ms", INTEGER, "the same in ms since 1970", lambda row: row[0].time_ms, 1e6),
-        Column("zxid", HEX, "its transaction", lambda row: row[0].zxid, 1e6),
+        Column("time", TIME, "when it was made", lambda row: time_of(row.change.time_ms), 1e6),
+        Column(
+            "time_ms", INTEGER, "the same in ms since 1970", lambda row: row.change.time_ms, 1e6
+        ),
+        Column("zxid", HEX, "its transaction", lambda row: row.change.zxid, 1e6),
         Column(
             "op",
             TEXT,
             "create, delete, setData, setAcl or reconfig",
-            lambda row: row[0].op,
+            lambda row: row.change.op,
             choices=("create", "delete", "setData", "setAcl", "reconfig"),
         ),
-        Column("path", TEXT, "the znode", lambda row: row[0].path, 1e7),
-        Column("step", INTEGER, "1, or more if a multi changed it again", lambda row: row[1]),
+        Column("path", TEXT, "the znode", lambda row: row.change.path, 1e7),
+        Column("step", INTEGER, "1, or more if a multi changed it again", lambda row: row.step),
         Column(
             "cause",
             TEXT,
             "multi, session closed, session expired, container or TTL; else NULL",
-            lambda row: row[0].cause or None,
+            lambda row: row.change.cause or None,
             choices=(MULTI, CLOSED, EXPIRED, REAPED),
         ),
         Column("session", HEX, "the session; NULL for the server itself", _session),
         Column("address", TEXT, "HOST:PORT of the client, if it is known", _address),
         Column("identity", TEXT, "the client's logins, if any are known", _identity),
-        Column("version", INTEGER, "the new version of data or ACL", lambda row: row[0].version),
-        Column("size", INTEGER, "bytes of the new data", lambda row: row[0].size),
+        Column(
+            "version", INTEGER, "the new version of data or ACL", lambda row: row.change.version
+        ),
+        Column("size", INTEGER, "bytes of the new data", lambda row: row.change.size),
         Column("data", BLOB, "the new data", _data),
         Column("text", TEXT, "the new data if it is UTF-8", lambda row: text_of(_data(row))),
         Column(
             "omitted",
             INTEGER,
             "1 if history.omit left out the data; data and text are then NULL",
-            lambda row: int(row[0].omitted),
+            lambda row: int(row.change.omitted),
         ),
     ],
     "zxid, time_ms, path, step",
@@ -103,4 +111,4 @@ def rows(
             zxid = change.zxid
             steps.clear()
         steps[change.path] += 1
-        yield change, steps[change.path]
+        yield Row(change, steps[change.path])

@@ -14,6 +14,7 @@ from zkd.ops.client.text import permissions
 from zkd.ops.sql.conditions import Condition, equal_number, equal_text, prefix
 from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.plugins.trees import CurrentTree
+from zkd.storage.treefile.named import NamedNode, NamedRow, node_at, row_of
 from zkd.storage.treefile.schema import join, split
 from zkd.tree import acl as acls
 from zkd.tree import ephemeral
@@ -22,8 +23,6 @@ from zkd.tree.settings import TreeSettings
 
 # -- lookups in a server's current tree ------------------------------------------------------------
 
-Znode = tuple[str, str, bytes | None, bytes, bytes | None]
-"""Parent and name as the file has them (zkd/storage/treefile/schema.py), data, raw stat and ACL."""
 Key = tuple[str, str]
 
 HIGHEST: Final = "\U0010ffff"
@@ -42,23 +41,23 @@ class TreeIndex:
         self._keys = sorted(map(split, self._changed))
         self.sessions = tree.sessions()
 
-    def at(self, path: str, *, data: bool) -> Iterator[Znode]:
+    def at(self, path: str, *, data: bool) -> Iterator[NamedRow]:
         """The znode of this path, if there is one."""
         return self._between(split(path), split(path), data)
 
-    def children(self, parent: str, *, data: bool) -> Iterator[Znode]:
+    def children(self, parent: str, *, data: bool) -> Iterator[NamedRow]:
         """The children of a znode. The root counts as a child of itself."""
         parent = parent.rstrip("/")
         return self._between((parent, ""), (parent, HIGHEST), data)
 
-    def beginning(self, prefix: str, *, data: bool) -> Iterator[Znode]:
+    def beginning(self, prefix: str, *, data: bool) -> Iterator[NamedRow]:
         """The znodes whose paths begin with this text."""
         prefix = prefix or "/"
         parent, stem = split(prefix)
         yield from self._between((parent, stem), (parent, stem + HIGHEST), data)
         yield from self._between((prefix, ""), (prefix + HIGHEST, ""), data)
 
-    def owned_by(self, session: int, *, data: bool) -> Iterator[Znode]:
+    def owned_by(self, session: int, *, data: bool) -> Iterator[NamedRow]:
         """The ephemerals of a session; perhaps also znodes that have taken the place of one."""
         for path in sorted({*self._reader.ephemerals(session), *self._owned.get(session, ())}):
             yield from self.at(path, data=data)
@@ -69,7 +68,7 @@ class TreeIndex:
         paths: dict[int, list[str]] = {}
         for path, node in self._changed.items():
             if node is not None:
-                paths.setdefault(stats.owner(node[1]), []).append(path)
+                paths.setdefault(stats.owner(NamedNode(*node).stat), []).append(path)
         return paths
 
     @cached_property
@@ -77,26 +76,27 @@ class TreeIndex:
         """The number of ephemerals of each session."""
         counts = Counter(dict(self._reader.ephemeral_owners()))
         counts.update({owner: len(paths) for owner, paths in self._owned.items()})
-        before = map(self._reader.node, self._changed)
-        counts.subtract(stats.owner(node[1]) for node in before if node is not None)
+        before = (node_at(self._reader, path) for path in self._changed)
+        counts.subtract(stats.owner(node.stat) for node in before if node is not None)
         return counts
 
-    def _between(self, first: Key, last: Key, data: bool) -> Iterator[Znode]:
+    def _between(self, first: Key, last: Key, data: bool) -> Iterator[NamedRow]:
         """The znodes from one key up to another, in that order. The keys have the same parent, or
         else only their parents count."""
         stored = self._stored(first, last, data)
         begin, end = bisect_left(self._keys, first), bisect_right(self._keys, last)
         if begin == end:
             return stored
-        nodes = ((key, self._changed[join(*key)]) for key in self._keys[begin:end])
-        return heapq.merge(stored, ((*key, *node) for key, node in nodes if node is not None))
+        paths = (join(*key) for key in self._keys[begin:end])
+        changed = (row_of(path, node) for path in paths if (node := self._changed[path]))
+        return heapq.merge(stored, changed)
 
-    def _stored(self, first: Key, last: Key, data: bool) -> Iterator[Znode]:
+    def _stored(self, first: Key, last: Key, data: bool) -> Iterator[NamedRow]:
         """The file's znodes between two keys, except the znodes that have changed since."""
         siblings = first[0] == last[0]
         values = (*first, last[1]) if siblings else (first[0], last[0])
         rows = self._reader.rows(_CHILDREN if siblings else _PARENTS, values, data=data)
-        return (row for row in rows if f"{row[0]}/{row[1]}" not in self._changed)
+        return (row for row in map(NamedRow._make, rows) if row.path not in self._changed)
 
 
 # -- the view --------------------------------------------------------------------------------------
@@ -109,26 +109,26 @@ _LONG: Final = Struct(">q")
 def view(settings: TreeSettings) -> View:
     """Return the view with its columns. `settings` say which owners are sessions."""
 
-    def kind(row: Znode) -> int:
-        return ephemeral.kind(stats.owner(row[3]), settings)
+    def kind(row: NamedRow) -> int:
+        return ephemeral.kind(stats.owner(row.stat), settings)
 
-    def owner(row: Znode) -> int | None:
-        return stats.owner(row[3]) if kind(row) == ephemeral.NORMAL else None
+    def owner(row: NamedRow) -> int | None:
+        return stats.owner(row.stat) if kind(row) == ephemeral.NORMAL else None
 
-    def ttl_ms(row: Znode) -> int | None:
-        return ephemeral.ttl_ms(stats.owner(row[3])) if kind(row) == ephemeral.TTL else None
+    def ttl_ms(row: NamedRow) -> int | None:
+        return ephemeral.ttl_ms(stats.owner(row.stat)) if kind(row) == ephemeral.TTL else None
 
-    def cversion(row: Znode) -> int:
-        return int(_INT.unpack_from(stats.client_stat(row[3], settings), stats.CVERSION)[0])
+    def cversion(row: NamedRow) -> int:
+        return int(_INT.unpack_from(stats.client_stat(row.stat, settings), stats.CVERSION)[0])
 
     ctime, mtime = _field(_LONG, stats.CTIME), _field(_LONG, stats.MTIME)
     columns = [
-        Column("path", TEXT, "the whole path", lambda row: f"{row[0]}/{row[1]}", 1),
+        Column("path", TEXT, "the whole path", lambda row: row.path, 1),
         Column("parent", TEXT, "the parent's path; NULL for the root", _parent, 100),
-        Column("name", TEXT, "the last part of the path", lambda row: row[1]),
+        Column("name", TEXT, "the last part of the path", lambda row: row.name),
         Column("depth", INTEGER, "0 for the root, 1 for its children", _depth),
-        Column("data", BLOB, "the data; NULL if the znode has none", lambda row: row[2]),
-        Column("text", TEXT, "the data if it is UTF-8, else NULL", lambda row: text_of(row[2])),
+        Column("data", BLOB, "the data; NULL if the znode has none", lambda row: row.data),
+        Column("text", TEXT, "the data if it is UTF-8, else NULL", lambda row: text_of(row.data)),
         Column("size", INTEGER, "bytes of data (dataLength)", _field(_INT, stats.DATA_LENGTH)),
         Column(
             "kind",
@@ -150,12 +150,14 @@ def view(settings: TreeSettings) -> View:
         Column("mtime", INTEGER, "when its data was last set, in ms since 1970", mtime),
         Column("created", TIME, "ctime as text", lambda row: time_of(ctime(row))),
         Column("modified", TIME, "mtime as text", lambda row: time_of(mtime(row))),
-        Column("acl", TEXT, "SCHEME:ID:PERMISSIONS, separated by commas", lambda r: _acl(r[4])),
+        Column("acl", TEXT, "SCHEME:ID:PERMISSIONS, separated by commas", lambda r: _acl(r.acl)),
     ]
     return View(NAME, "One row for each znode.", columns, "path", 1e6)
 
 
-def rows(tree: TreeIndex, conditions: Sequence[Condition], used: frozenset[str]) -> Iterator[Znode]:
+def rows(
+    tree: TreeIndex, conditions: Sequence[Condition], used: frozenset[str]
+) -> Iterator[NamedRow]:
     """At least the znodes that meet the conditions."""
     data = not used.isdisjoint(("data", "text"))
     if (path := equal_text(conditions, "path")) is not None:
@@ -168,16 +170,16 @@ def rows(tree: TreeIndex, conditions: Sequence[Condition], used: frozenset[str])
     return tree.beginning(beginning, data=data)
 
 
-def _field(form: Struct, at: int) -> Callable[[Znode], int]:
-    return lambda row: int(form.unpack_from(row[3], at)[0])
+def _field(form: Struct, at: int) -> Callable[[NamedRow], int]:
+    return lambda row: int(form.unpack_from(row.stat, at)[0])
 
 
-def _parent(row: Znode) -> str | None:
-    return (row[0] or "/") if row[1] else None
+def _parent(row: NamedRow) -> str | None:
+    return (row.parent or "/") if row.name else None
 
 
-def _depth(row: Znode) -> int:
-    return row[0].count("/") + 1 if row[1] else 0
+def _depth(row: NamedRow) -> int:
+    return row.parent.count("/") + 1 if row.name else 0
 
 
 @lru_cache(maxsize=64)

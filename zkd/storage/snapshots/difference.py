@@ -26,7 +26,8 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_int
 from zkd.base.omitted import is_omitted
-from zkd.storage.treefile.reader import Row, RowSource, subtree
+from zkd.storage.treefile.named import NamedRow, node_at, row_of, subtree_rows
+from zkd.storage.treefile.reader import RowSource
 from zkd.storage.treefile.schema import join, split
 from zkd.tree import acl as acls
 from zkd.tree import rewrite
@@ -38,18 +39,10 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CZXID, MTIME, MZXID
 
 _NUMBERS: Final = Struct(">32xiiiq4xi8x")
-_PARENT: Final = 0
-_DATA: Final = 2
-_STAT: Final = 3
-_ACL: Final = 4
-"""The index of the ACL in a row of (parent, name, data, stat, ACL)."""
-_NODE_DATA: Final = 0
-_NODE_STAT: Final = 1
-"""The index of the stat in a znode's tuple of (data, stat, ACL)."""
 
-Leaves = Callable[[Row | None, Row | None], bool]
+Leaves = Callable[[NamedRow | None, NamedRow | None], bool]
 """A filter that takes a znode's current and desired rows (None if absent); True skips the znode."""
-END: Final[Row] = ("\U0010ffff", "", None, b"", None)
+END: Final = NamedRow("\U0010ffff", "", None, b"", None)
 """A row whose key is above all others. It marks the end of a tree during the walk."""
 
 
@@ -67,28 +60,24 @@ def _numbers(stat: bytes) -> _Numbers:
     return _Numbers._make(_NUMBERS.unpack(stat))
 
 
-def _path(row: Row) -> str:
-    return join(*row[:2])
-
-
 def is_same_write(stat: bytes, other: bytes) -> bool:
     """Whether two raw stats show the same znode with data written by the same transaction."""
     return all(stat[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
 
 
-def _with_acl(parts: list[bytes], live_row: Row, wanted_row: Row, aversion: int) -> list[bytes]:
+def _with_acl(
+    parts: list[bytes], live_row: NamedRow, wanted_row: NamedRow, aversion: int
+) -> list[bytes]:
     """Return `parts`, the writes that set a znode's data, combined with the change of its ACL. The
     order shows the old data only to the old ACL's readers, and the new only to the new ACL's."""
-    path = _path(live_row)
-    set_acl = rewrite.set_acl(path, wanted_row[_ACL], aversion)
-    old, new = acls.parse(live_row[_ACL]), acls.parse(wanted_row[_ACL])
-    if live_row[_DATA] == wanted_row[_DATA] or admits_readers_of(new, old):
+    path = live_row.path
+    set_acl = rewrite.set_acl(path, wanted_row.acl, aversion)
+    old, new = acls.parse(live_row.acl), acls.parse(wanted_row.acl)
+    if live_row.data == wanted_row.data or admits_readers_of(new, old):
         return [*parts, set_acl]
     if admits_readers_of(old, new):
         return [set_acl, *parts]
-    closed = rewrite.set_acl(
-        path, acls.encode(between(old, new)), _numbers(live_row[_STAT]).aversion
-    )
+    closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(live_row.stat).aversion)
     return [closed, *parts, set_acl]
 
 
@@ -167,18 +156,21 @@ class Difference:
         """Yield the writes that create the missing ancestors of the compared subtree."""
         below = self._below
         for path in (below[:at] for at in range(1, len(below)) if below[at] == "/"):
-            if self._live.node(path) is None and (node := self._wanted.node(path)) is not None:
-                if is_omitted(node[_NODE_DATA]):
+            if self._live.node(path) is None and (node := node_at(self._wanted, path)) is not None:
+                if is_omitted(node.data):
                     what = "this ancestor is missing, and the history omits its value"
                     raise OperatorError(what, path, "create it first, or restore from a backup")
                 self.differing += 1
-                yield from self._only_wanted((*split(path), *node))
+                yield from self._only_wanted(row_of(path, node))
 
     def _walk(self) -> Iterator[bytes]:
-        live, wanted = subtree(self._live, self._below), subtree(self._wanted, self._below)
+        live, wanted = (
+            subtree_rows(self._live, self._below),
+            subtree_rows(self._wanted, self._below),
+        )
         live_row, wanted_row = next(live, END), next(wanted, END)
         while live_row is not END or wanted_row is not END:
-            live_key, wanted_key = live_row[:2], wanted_row[:2]
+            live_key, wanted_key = live_row.key, wanted_row.key
             if wanted_key <= live_key and self._is_ephemeral(wanted_row):
                 wanted_row = next(wanted, END)
                 continue
@@ -187,12 +179,12 @@ class Difference:
                 live_row if live_key <= wanted_key else None,
                 wanted_row if wanted_key <= live_key else None,
             )
-            if wanted_key < live_key and wanted_row[_PARENT] in self._absent:
+            if wanted_key < live_key and wanted_row.parent in self._absent:
                 self._without_value(None, wanted_row)
-            elif not self._is_skipped(min(live_key, wanted_key)[_PARENT]) and not (
+            elif not self._is_skipped(min(live_row.parent, wanted_row.parent)) and not (
                 self._leaves and self._leaves(*pair)
             ):
-                if wanted_key <= live_key and is_omitted(wanted_row[_DATA]):
+                if wanted_key <= live_key and is_omitted(wanted_row.data):
                     parts = self._without_value(pair[0], wanted_row)
                 elif live_key == wanted_key:
                     parts = self._in_both(live_row, wanted_row)
@@ -207,24 +199,24 @@ class Difference:
             self.differing += bool(parts)
             yield from parts
 
-    def _without_value(self, live_row: Row | None, wanted_row: Row) -> list[bytes]:
+    def _without_value(self, live_row: NamedRow | None, wanted_row: NamedRow) -> list[bytes]:
         """Return the writes that restore a znode whose data the history archive did not record. If
         the live znode does not still have that data, return none and add the path to `omitted`."""
-        if live_row is not None and is_same_write(live_row[_STAT], wanted_row[_STAT]):
-            return self._in_both(live_row, (*wanted_row[:2], live_row[_DATA], *wanted_row[3:]))
-        self.omitted.append(path := _path(wanted_row))
+        if live_row is not None and is_same_write(live_row.stat, wanted_row.stat):
+            return self._in_both(live_row, wanted_row._replace(data=live_row.data))
+        self.omitted.append(path := wanted_row.path)
         if live_row is None:
             self._absent.add(path)
         return []
 
-    def _in_both(self, live_row: Row, wanted_row: Row) -> list[bytes]:
+    def _in_both(self, live_row: NamedRow, wanted_row: NamedRow) -> list[bytes]:
         """Return the writes for a znode that exists in both trees."""
-        path = _path(live_row)
+        path = live_row.path
         if path == CONFIG:
             return []
         is_kept = self._keeps_types and not self._is_ephemeral(live_row)
         if self._kind(live_row) != self._kind(wanted_row) and not is_kept:
-            if any(is_omitted(row[_DATA]) for row in subtree(self._wanted, path)):
+            if any(is_omitted(row.data) for row in subtree_rows(self._wanted, path)):
                 raise OperatorError(
                     "this znode has another type now, and replacing it would delete values that "
                     "the history omits",
@@ -238,78 +230,78 @@ class Difference:
             if path not in self._spared:
                 return []
         parts = []
-        version, counter, aversion, _, _ = _numbers(live_row[_STAT])
-        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
+        version, counter, aversion, _, _ = _numbers(live_row.stat)
+        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row.stat)
         counted = path.startswith(QUOTA) and path.endswith("/" + STATS_NODE)
         if (
-            live_row[_DATA] != wanted_row[_DATA] or rewrite.is_ahead(wanted_version, version)
+            live_row.data != wanted_row.data or rewrite.is_ahead(wanted_version, version)
         ) and not counted:
-            parts.append(rewrite.set_data(path, wanted_row[_DATA], wanted_version))
+            parts.append(rewrite.set_data(path, wanted_row.data, wanted_version))
         if rewrite.is_ahead(wanted_counter, counter):
             parts.append(rewrite.set_counter(path, wanted_counter))
-        if live_row[_ACL] == wanted_row[_ACL] and not rewrite.is_ahead(wanted_aversion, aversion):
+        if live_row.acl == wanted_row.acl and not rewrite.is_ahead(wanted_aversion, aversion):
             return parts
         return _with_acl(parts, live_row, wanted_row, wanted_aversion)
 
-    def _only_live(self, row: Row) -> None:
-        path = _path(row)
+    def _only_live(self, row: NamedRow) -> None:
+        path = row.path
         if path in SPECIAL:
             return
         if not self._is_ephemeral(row):
             self._drop(path)
-        elif self._counter_of(row[_PARENT]) is None:
+        elif self._counter_of(row.parent) is None:
             self._note_obstacle(row)
             if self._delete_ephemerals:
                 self._drop(path)
 
     def _note_ephemerals(self, path: str) -> None:
         """Record each live ephemeral at or below `path` as an obstacle to recreating `path`."""
-        for row in subtree(self._live, path):
+        for row in subtree_rows(self._live, path):
             if self._is_ephemeral(row):
                 self._note_obstacle(row)
 
-    def _note_obstacle(self, ephemeral: Row) -> None:
-        parent = ephemeral[_PARENT]
-        self.ephemerals[_path(ephemeral)] = _numbers(ephemeral[_STAT]).owner
+    def _note_obstacle(self, ephemeral: NamedRow) -> None:
+        parent = ephemeral.parent
+        self.ephemerals[ephemeral.path] = _numbers(ephemeral.stat).owner
         while not self._delete_ephemerals and parent and parent not in self._spared:
             self._spared.add(parent)
             parent = split(parent)[0]
 
     def _recreate(self, top: str) -> Iterator[bytes]:
         """Yield the writes that create the deleted subtree at `top` as the desired tree has it."""
-        for row in subtree(self._wanted, top):
+        for row in subtree_rows(self._wanted, top):
             if not self._is_ephemeral(row):
                 self.differing += 1
-                node = self._live.node(_path(row))
+                node = node_at(self._live, row.path)
                 yield from (
-                    self._replaced((*row[:2], *node), row) if node else self._only_wanted(row)
+                    self._replaced(row_of(row.path, node), row) if node else self._only_wanted(row)
                 )
 
-    def _replaced(self, live_row: Row, wanted_row: Row) -> list[bytes]:
+    def _replaced(self, live_row: NamedRow, wanted_row: NamedRow) -> list[bytes]:
         """Return the writes that recreate a deleted znode with its desired type (such as
         container), and with versions above the old ones. If a client has meanwhile created a child,
         the deletion fails, and these writes update the old znode instead."""
-        version, counter, aversion, _, _ = _numbers(live_row[_STAT])
-        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
-        if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row[_STAT]).children:
+        version, counter, aversion, _, _ = _numbers(live_row.stat)
+        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row.stat)
+        if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row.stat).children:
             wanted_counter = _highest(wanted_counter, counter)
         create = self._create(wanted_row, rewrite.later(wanted_version, version), wanted_counter)
-        is_exposed = live_row[_DATA] != wanted_row[_DATA] and live_row[_ACL] != wanted_row[_ACL]
-        data = [rewrite.set_data(_path(wanted_row), wanted_row[_DATA], wanted_version)] * is_exposed
+        is_exposed = live_row.data != wanted_row.data and live_row.acl != wanted_row.acl
+        data = [rewrite.set_data(wanted_row.path, wanted_row.data, wanted_version)] * is_exposed
         return [
             create,
             *_with_acl(data, live_row, wanted_row, rewrite.later(wanted_aversion, aversion)),
         ]
 
-    def _only_wanted(self, row: Row) -> list[bytes]:
-        path = _path(row)
+    def _only_wanted(self, row: NamedRow) -> list[bytes]:
+        path = row.path
         if path == CONFIG:
             return []
-        version, counter, aversion, _, _ = _numbers(row[_STAT])
+        version, counter, aversion, _, _ = _numbers(row.stat)
         part = self._create(row, version, counter)
-        return [part, rewrite.set_acl(path, row[_ACL], aversion)] if aversion else [part]
+        return [part, rewrite.set_acl(path, row.acl, aversion)] if aversion else [part]
 
-    def _create(self, row: Row, version: int, counter: int) -> bytes:
+    def _create(self, row: NamedRow, version: int, counter: int) -> bytes:
         parent, name, data, stat, acl = row
         if parent != self._filled:
             self._filled, self._next_counters = parent, self._counters_for(parent)
@@ -333,31 +325,31 @@ class Difference:
         """Return the values to which successive creates below `parent` set its counter for
         sequential names. A newly created parent gets the desired tree's value. An existing parent
         gets increasing values, because a zkd 1.0.0 leader does not increase the counter."""
-        live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
+        live, wanted = node_at(self._live, parent or ROOT), node_at(self._wanted, parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:
-            first = _highest(counter, _numbers(live[_NODE_STAT]).counter) + 1
+            first = _highest(counter, _numbers(live.stat).counter) + 1
             return (wrap_int(number) or 1 for number in count(first))
-        lacks_it = wanted is not None and self._is_filled_container(wanted[_NODE_STAT])
+        lacks_it = wanted is not None and self._is_filled_container(wanted.stat)
         return chain([counter] * lacks_it, repeat(rewrite.KEEP_COUNTER))
 
-    def _is_ephemeral(self, row: Row) -> bool:
+    def _is_ephemeral(self, row: NamedRow) -> bool:
         return self._kind(row)[0] == NORMAL
 
-    def _kind(self, row: Row) -> tuple[int, int]:
+    def _kind(self, row: NamedRow) -> tuple[int, int]:
         """Return the kind of a znode, and its TTL in ms or 0."""
         if row is END:
             return 0, 0
-        owner = _numbers(row[_STAT]).owner
+        owner = _numbers(row.stat).owner
         what = kind(owner, self._settings)
         return what, ttl_ms(owner) if what == TTL else 0
 
     def _counter_of(self, parent: str) -> int | None:
         if parent != self._parent:
-            node = self._wanted.node(parent or "/")
+            node = node_at(self._wanted, parent or "/")
             self._parent, self._parents_counter = parent, None
             if node is not None:
-                _, counter, _, owner, _ = _numbers(node[_NODE_STAT])
+                _, counter, _, owner, _ = _numbers(node.stat)
                 if kind(owner, self._settings) != NORMAL:
                     self._parents_counter = counter
         return self._parents_counter
@@ -376,5 +368,5 @@ class Difference:
 
     def _drop_all(self, path: str) -> None:
         """Schedule the deletion of a live znode and its descendants."""
-        for parent, name, *_ in subtree(self._live, path):
-            self._drop(join(parent, name))
+        for row in subtree_rows(self._live, path):
+            self._drop(row.path)

@@ -14,7 +14,8 @@ from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import ZnodeChange, exceeded_limits, gains
 from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.generation import GenerationWriter
-from zkd.storage.treefile.reader import Node, TreeReader
+from zkd.storage.treefile.named import NamedNode
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree import acl as acls
 from zkd.tree import quota
@@ -22,8 +23,8 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.tenants import Tenant
 
 
-def node(data: bytes = b"", acl: bytes | None = None) -> Node:
-    return data, RAW_STAT.pack(1, 1, 1, 1, 0, 0, 0, 0, len(data), 0, 1), acl
+def node(data: bytes = b"", acl: bytes | None = None) -> NamedNode:
+    return NamedNode(data, RAW_STAT.pack(1, 1, 1, 1, 0, 0, 0, 0, len(data), 0, 1), acl)
 
 
 OLD = node(b"12345")

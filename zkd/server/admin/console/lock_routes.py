@@ -13,6 +13,7 @@ from zkd.ops.local import views
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call, all_members, member_fields, this_member
 from zkd.server.admin.console.values import Json
+from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.leaders import DATA_MAX, beside, leader_at, may_lead
 from zkd.telemetry.status.locks import (
@@ -168,9 +169,10 @@ class _Finder:
 
     def read(self, paths: Sequence[str]) -> Mapping[str, tuple[LockZnode, bytes]]:
         return {
-            path: (_znode(self._call, path, node[1]), (node[0] or b"")[: DATA_MAX + 1])
+            path: (_znode(self._call, path, node.stat), (node.data or b"")[: DATA_MAX + 1])
             for path in paths
-            if (node := self._reader.node(path)) and self._call.caller.may_read(node[2], path=path)
+            if (node := node_at(self._reader, path))
+            and self._call.caller.may_read(node.acl, path=path)
         }
 
     def lock(self, path: str) -> Lock | None:

@@ -28,6 +28,7 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.gate import UNKNOWN
+from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
 
@@ -93,8 +94,8 @@ def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | N
 
 def _in_snapshot(timeline: ServerTimeline, snapshot: SnapshotFile, path: str) -> bytes:
     with tree_of(timeline, snapshot) as tree:
-        node = None if tree is None else tree.node(path)
-    return UNKNOWN if node is None else acls.expand(node[2])
+        node = None if tree is None else node_at(tree, path)
+    return UNKNOWN if node is None else acls.expand(node.acl)
 
 
 @contextmanager
@@ -162,7 +163,7 @@ class SubtreeAcls:
         while not events or events[-1].zxid > zxid:
             tree = self._tree(base) if base is not None and self._searched <= base.zxid else None
             if tree is not None:
-                return UNKNOWN if (node := tree.node(path)) is None else acls.expand(node[2])
+                return UNKNOWN if (node := node_at(tree, path)) is None else acls.expand(node.acl)
             if not self._step():
                 return self._first(path)
         return next(event.acl for event in events if event.zxid <= zxid)

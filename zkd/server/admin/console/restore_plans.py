@@ -42,8 +42,8 @@ from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
 from zkd.server.admin.gate import UNKNOWN, Need, meets
 from zkd.storage.errors import RowDamaged
-from zkd.storage.treefile.reader import Node, Row, RowSource, subtree
-from zkd.storage.treefile.schema import join
+from zkd.storage.treefile.named import NamedRow, node_at, subtree_rows
+from zkd.storage.treefile.reader import Node, Row, RowSource
 from zkd.tree import ephemeral, quota
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.stat import owner
@@ -121,9 +121,9 @@ class _Limits:
         if tree_bytes > TREE_BYTES_MAX:
             raise self.wish.beyond(f"the console's limit of {size(TREE_BYTES_MAX)} for the tree")
 
-    def rows(self, tree: RowSource) -> Iterator[Row]:
+    def rows(self, tree: RowSource) -> Iterator[NamedRow]:
         """The rows of the requested subtree."""
-        for count, row in enumerate(subtree(tree, self.wish.path)):
+        for count, row in enumerate(subtree_rows(tree, self.wish.path)):
             if count == self._znodes:
                 raise self.wish.beyond(f"console.restore.znodes ({self._znodes})")
             yield row
@@ -195,7 +195,7 @@ def _compare(
     path, only_missing = limits.wish.path, limits.wish.scope == MISSING
     if then.node(path) is None:
         raise ApiError("no_node", f"The znode {path} did not exist at this zxid.")
-    kinds = {join(*row[:2]): ephemeral.kind(owner(row[3]), settings) for row in limits.rows(then)}
+    kinds = {row.path: ephemeral.kind(owner(row.stat), settings) for row in limits.rows(then)}
     with ExitStack() as stack:
         upto = history_routes.committed(call)
         tree = stack.enter_context(closing(current_tree(config, upto)))
@@ -206,13 +206,13 @@ def _compare(
         old_acls = past_acls.opened_acls(config, tree.zxid, [*missing, *kinds], limits.deadline)
         user = _user(call, stack.enter_context(old_acls), zxid, shows_deleted)
         for absent in (*missing, path):
-            if not user.may_read(absent, now.node(absent), then.node(absent)):
+            if not user.may_read(absent, node_at(now, absent), node_at(then, absent)):
                 limits.check_time()
                 raise history_routes.closed(absent)
         if kinds[path] == ephemeral.NORMAL:
             text = "This znode was ephemeral, so only its client can restore it."
             raise ApiError("refused", text)
-        if any(is_omitted(node[0]) for place in missing if (node := then.node(place))):
+        if any(is_omitted(node.data) for place in missing if (node := node_at(then, place))):
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
         reducer = Reducer(
@@ -278,13 +278,13 @@ def _widened(call: Call, plan: UserPlan, past: RowSource) -> Iterator[WidenedAcl
     """A value that returns without its ACL is exposed to the readers that the znode has now."""
     defaults = DefaultAcls(call.config.default_acls)
     for path, before, after in plan.changes:
-        if before is None or after is None or (then := past.node(path)) is None:
+        if before is None or after is None or (then := node_at(past, path)) is None:
             continue
-        if before[2] == after[2]:
-            gains = consequences.gains(then[2], before[2], Perm.READ)
+        if before.acl == after.acl:
+            gains = consequences.gains(then.acl, before.acl, Perm.READ)
         else:
-            default = defaults.of(path) if after[2] is None else None
-            gains = consequences.gains(before[2], default.acl if default else after[2])
+            default = defaults.of(path) if after.acl is None else None
+            gains = consequences.gains(before.acl, default.acl if default else after.acl)
         if gains:
             yield WidenedAcl(path, gains)
 
@@ -295,8 +295,8 @@ def _admitted(call: Call, plan: UserPlan) -> list[Gain]:
     created: dict[bytes | None, None] = {}
     for path, before, after in plan.changes:
         if before is None and after is not None:
-            default = defaults.of(path) if after[2] is None else None
-            created[default.acl if default else after[2]] = None
+            default = defaults.of(path) if after.acl is None else None
+            created[default.acl if default else after.acl] = None
     return list(dict.fromkeys(gain for acl in created for gain in consequences.gains(UNKNOWN, acl)))
 
 
@@ -319,6 +319,6 @@ def _shown(call: Call, present: CurrentTree, limit: ExceededLimit) -> Json:
         is_visible = meets(call.config, Need.STATUS, call.caller)
     else:
         paths = quota.limits_path(limit.name), quota.stats_path(limit.name)
-        nodes = ((path, present.node(path)) for path in paths)
-        is_visible = all(node and call.caller.may_read(node[2], path=path) for path, node in nodes)
+        nodes = ((path, node_at(present, path)) for path in paths)
+        is_visible = all(node and call.caller.may_read(node.acl, path=path) for path, node in nodes)
     return asdict(limit) | ({} if is_visible else dict.fromkeys(("name", "limit", "usage")))

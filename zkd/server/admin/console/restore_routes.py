@@ -87,11 +87,11 @@ def _differences(planned: Planned) -> list[Json]:
     some = list(islice(pairs, COMPARED_MAX))
     differences = []
     for path, old, new in some:
-        data = [values.data_fields(node[0], DATA_BYTES // len(some)) for node in (old, new)]
-        acls = [acl_edits.shown(node[2], may_administer=False) for node in (old, new)]
+        data = [values.data_fields(node.data, DATA_BYTES // len(some)) for node in (old, new)]
+        acls = [acl_edits.shown(node.acl, may_administer=False) for node in (old, new)]
         sides = {
-            "data": None if old[0] == new[0] else data,
-            "acl": None if old[2] == new[2] else acls,
+            "data": None if old.data == new.data else data,
+            "acl": None if old.acl == new.acl else acls,
         }
         differences.append({"path": path} | sides)
     return differences

@@ -21,7 +21,8 @@ from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import Homes
 from zkd.server.admin.gate import Requester
-from zkd.storage.treefile.reader import Node, TreeReader
+from zkd.storage.treefile.named import NamedNode, node_at
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import join
 from zkd.tree import ephemeral, quota
 from zkd.tree import stat as stats
@@ -130,9 +131,9 @@ def search(call: Call) -> Json:
     def is_candidate(parent: str, name: str) -> bool:
         return wanted in (f"{parent}/{name}" if in_path else name).casefold()
 
-    def fields(path: str, node: Node) -> Json:
-        readable = call.caller.may_read(node[2], path=path)
-        return values.summary(node[1] if readable else None, call.console.settings)
+    def fields(path: str, node: NamedNode) -> Json:
+        readable = call.caller.may_read(node.acl, path=path)
+        return values.summary(node.stat if readable else None, call.console.settings)
 
     return _matches(call, "", is_candidate, fields)
 
@@ -143,7 +144,7 @@ def search_values(call: Call) -> Json:
     if not 0 < len(call.text("q")) <= WANTED_CHARS_MAX:
         raise ApiError("bad_request", f"`q` must have between 1 and {WANTED_CHARS_MAX} characters.")
 
-    def fields(path: str, node: Node) -> Json | None:
+    def fields(path: str, node: NamedNode) -> Json | None:
         data, stat, acl = node
         # The ACL comes first, so that not even the duration depends on whether hidden data match.
         is_readable = call.caller.may_read(acl, path=path)
@@ -158,7 +159,7 @@ def _matches(
     call: Call,
     columns: str,
     is_candidate: Callable[..., bool],
-    fields: Callable[[str, Node], Json | None],
+    fields: Callable[[str, NamedNode], Json | None],
 ) -> Json:
     """One page of a search among the znodes that the caller could list from `path`, or else from
     the root and from its homes. `is_candidate` gets a row of `scans.slices`. `fields` returns None
@@ -181,8 +182,10 @@ def _matches(
                 for row in rows:
                     if not is_candidate(*row):
                         continue
-                    path = join(row[0], row[1])
-                    node = _may_list(call.caller, reader, row[0], listable) and reader.node(path)
+                    parent, name, *_ = row
+                    path = join(parent, name)
+                    is_listed = _may_list(call.caller, reader, parent, listable)
+                    node = node_at(reader, path) if is_listed else None
                     if node and (details := fields(path, node)):
                         matches.append({"path": path} | details)
                     if len(matches) == limit or time.monotonic() > deadline:
@@ -201,8 +204,8 @@ def _may_list(caller: Requester, reader: TreeReader, path: str, known: dict[str,
         path = path.rpartition("/")[0]
     allowed = known[path]
     for below in reversed(unknown):
-        node = reader.node(below) if allowed else None
-        allowed = known[below] = node is not None and caller.may_read(node[2], path=below)
+        node = node_at(reader, below) if allowed else None
+        allowed = known[below] = node is not None and caller.may_read(node.acl, path=below)
     return allowed
 
 
