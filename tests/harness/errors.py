@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -55,3 +55,30 @@ def _has(text: str, fact: object) -> bool:
 def codes_in(text: str) -> list[str]:
     """Return the codes in a command's output or in a server's log, as text or JSON, in order."""
     return _CODE.findall(text)
+
+
+def assert_error(output: str, code: str, *facts: object) -> None:
+    """Assert that a command's output has an error with this code, and all `facts`.
+
+    click prints a usage error without a code. Its facts must follow click's own lines, which name
+    the command's arguments in any case.
+    """
+    if code == "usage" and "Usage: " in output:
+        output = output.partition("\nError: ")[2]
+        assert output, "click has printed no error"
+    else:
+        assert code in codes_in(output), f"no code {code} in: {output}"
+    assert_facts(_CODE.sub("", output), *facts)
+
+
+def assert_reasons(reasons: Iterable[Any], codes: list[str], *facts: object) -> None:
+    """Assert that `reasons` have exactly these codes, and that their texts have all `facts`."""
+    found = list(reasons)
+    assert [reason.code for reason in found] == codes, found
+    assert_facts("\n".join(reason.text for reason in found), *facts)
+
+
+def assert_fails(result: tuple[int, str], code: str, *facts: object, status: int = 2) -> None:
+    """Like `assert_error`, for a command's exit status and output."""
+    assert result[0] == status, result
+    assert_error(result[1], code, *facts)

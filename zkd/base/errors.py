@@ -21,6 +21,8 @@ BAD_JSON = (ValueError, KeyError, TypeError, AttributeError, OverflowError, Recu
 1e999, and `float` at a long number; the parser calls itself for each bracket."""
 _SYSTEM_CODES = {
     errno.EACCES: "permission_denied",
+    errno.EPERM: "permission_denied",
+    errno.EROFS: "read_only_file_system",
     errno.ENOENT: "not_found",
     errno.ENOSPC: "disk_full",
     errno.EDQUOT: "disk_full",

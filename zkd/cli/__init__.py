@@ -21,11 +21,11 @@ from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 
-from zkd.base.errors import INTERRUPTED, OperatorError
+from zkd.base.errors import INTERRUPTED, OperatorError, system_code
 from zkd.base.escape import printable
 from zkd.cli import interruption, streams
 from zkd.cli.serve import refusal_status, serve, wants_help
-from zkd.cli.terminal import tell
+from zkd.cli.terminal import code_line, tell, tell_json, wants_json
 
 PIPE_CLOSED = 141
 """The exit status of a program that was ended by SIGPIPE, as shells report it."""
@@ -66,23 +66,24 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.flush()
         return status
     except OperatorError as error:
-        tell(explain(error))
+        _report(error, arguments)
         return refusal_status(error) if is_server else 2
     except streams.OutputLost as lost:
         if isinstance(lost.error, ConnectionError):
             return PIPE_CLOSED
-        tell(explain(_for_operator(lost.error, "standard output")))
+        _report(_for_operator(lost.error, "standard output"), arguments)
         return 2
     except OSError as error:
         if is_server and error.errno not in _OS_ERRORS:
             raise
-        tell(explain(_for_operator(error, str(error.filename or ""))))
+        _report(_for_operator(error, str(error.filename or "")), arguments)
         return 2
     except UnicodeError as error:
         if is_server:
             raise
         what = f"an argument, a file name or the input has the wrong encoding: {error}"
-        tell(explain(OperatorError(what, "", "use UTF-8, and set LC_ALL=C.UTF-8")))
+        mend = "use UTF-8, and set LC_ALL=C.UTF-8"
+        _report(OperatorError(what, "", mend, code="wrong_encoding"), arguments)
         return 2
     except KeyboardInterrupt as interrupt:
         with suppress(KeyboardInterrupt):
@@ -91,6 +92,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     finally:
         with suppress(streams.OutputLost, KeyboardInterrupt):  # the first failure sets the status
             sys.stdout.flush()
+
+
+def _report(error: OperatorError, arguments: Sequence[str]) -> None:
+    tell(explain(error))
+    if wants_json(arguments):
+        tell_json(error)
 
 
 def _run(arguments: list[str], *, hide: bool) -> int:
@@ -118,7 +125,7 @@ def _as_meant(argument: str) -> str:
 
 def _for_operator(error: OSError, where: str) -> OperatorError:
     what, mend = _OS_ERRORS.get(error.errno or 0, (error.strerror or str(error), ""))
-    return OperatorError(what, where, mend)
+    return OperatorError(what, where, mend, code=system_code(error))
 
 
 def _hide_arguments(arguments: list[str]) -> None:
@@ -144,7 +151,7 @@ def explain(error: OperatorError) -> str:
     if error.mend:
         lines.append(f"  to fix it: {printable(error.mend)}")
     if error.code:
-        lines.append(f"  code: {error.code}")
+        lines.append(code_line(error.code))
     if page := re.search(r"(?<![\w/])docs/([\w/-]+\.md)", f"{error.what} {error.mend}"):
         from zkd.base.installation import manual
 

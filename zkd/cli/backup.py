@@ -12,12 +12,14 @@ from typing import Any, Final
 
 import click
 
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import duration, plural, size
 from zkd.cli import explain, options, tables
 from zkd.cli.progress import bar
+from zkd.cli.terminal import code_line, tell_json
 from zkd.ops.archive.history import time_text
 from zkd.ops.backup import verification
 from zkd.ops.backup.job import BackupJob, job_of
@@ -28,6 +30,7 @@ from zkd.ops.backup.verification import BackupVerdict
 from zkd.ops.client.target import Target
 from zkd.ops.local.authors import newest_callers
 from zkd.ops.local.processes import committed_of, refresh_tree_file
+from zkd.ops.reasons import reason_lists
 from zkd.ops.snapshots.taking import NICENESS
 
 # -- the options that select the server and the destination ----------------------------------------
@@ -121,6 +124,11 @@ def backup(
         if done.size if as_json else is_notable:
             _print(job, done, as_json)
 
+    def report_failure(error: OperatorError) -> None:
+        warn(f"{explain(error)}\n  retrying")
+        if as_json:
+            tell_json(error)
+
     with bar(as_json or follow) as progress:
         refresh_tree_file(config)
         asked = partial(committed_of, config), partial(newest_callers, config)
@@ -128,7 +136,7 @@ def backup(
         sender = Sender(config, job.destination, *asked, progress, flush)
         rounds = Rounds(job, sender, warn, snapshot, start_over, take_over)
         if follow:
-            Follower(rounds, report, lambda e: warn(f"{explain(e)}\n  retrying")).run()
+            Follower(rounds, report, report_failure).run()
             return
         with rounds.locked():
             done = rounds.round(last=True)
@@ -153,7 +161,7 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
         "bytes": done.size,
         "removed": done.removed,
         "seconds": round(done.seconds, 3),
-        "warnings": warnings_of(done),
+        **reason_lists("warnings", warnings_of(done)),
     }
     snapshot = "" if done.snapshot is None else f"a snapshot at 0x{done.snapshot.zxid:x} and "
     removed = f"; removed {done.removed} old files" if done.removed else ""
@@ -167,7 +175,7 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
             "there is a gap before this snapshot, which is usual after a restore; otherwise back "
             "up more often or raise history.retain, and back up two members of an ensemble"
         )
-    lines += (f"warning: {printable(warning)}" for warning in warnings_of(done))
+    lines += (f"warning: {printable(warning.text)}" for warning in warnings_of(done))
     options.print_result(as_json, report, *lines)
 
 
@@ -249,7 +257,9 @@ def _lines(result: BackupVerdict) -> list[str]:
         lines.append(f"complete until: {_ago(result.complete_ms)}")
     if not result.faults:
         return [*lines, "the backup is good"]
-    lines += [f"{fault.where}: {fault.what}" for fault in result.faults]
+    for fault in result.faults:
+        lines.append(f"{fault.where}: {fault.what}")
+        lines += [code_line(fault.code)] if fault.code else []
     return [*lines, "the backup is NOT good", f"  to fix it: {_MEND}"]
 
 
@@ -274,6 +284,6 @@ def _as_object(result: BackupVerdict) -> dict[str, object]:
         "good": not result.faults,
         "files": result.files,
         "restored": restored,
-        "faults": [{"where": fault.where, "what": fault.what} for fault in result.faults],
+        "faults": [fault.fields() for fault in result.faults],
         "seconds": round(result.seconds, 3),
     }

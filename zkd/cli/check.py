@@ -13,6 +13,7 @@ from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal, plural
 from zkd.cli import options
 from zkd.cli.progress import bar
+from zkd.cli.terminal import code_line
 from zkd.config import Config
 from zkd.config.derived import storage_settings
 from zkd.config.runtime import of_a_running_server
@@ -108,6 +109,8 @@ def _print(server: Config, findings: list[FileFinding], given_up: GivenUp | None
         click.echo(f"{finding.where}: {finding.what}")
         if finding.mend:
             click.echo(f"  to fix it: {finding.mend}")
+        if finding.code:
+            click.echo(code_line(finding.code))
     where = ", ".join(dict.fromkeys(map(str, (server.data_dir, server.data_log_dir))))
     click.echo(f"{where}: {plural(len(findings), 'problem') if findings else 'no problems'} found")
 

@@ -252,7 +252,8 @@ def run(arguments: Sequence[str]) -> int:
     """
     name = _name_in(arguments)
     # A line on the terminal would disturb a person who types the input.
-    is_quiet = "--json" in arguments or ("-" in arguments and sys.stdin.isatty())
+    as_json = terminal.wants_json(arguments)
+    is_quiet = as_json or ("-" in arguments and sys.stdin.isatty())
     shows_life = name.partition(" ")[0] in TABLE and not is_quiet
     try:
         with streams.sign_of_life(name) if shows_life else nullcontext():
@@ -266,6 +267,8 @@ def run(arguments: Sequence[str]) -> int:
     except click.ClickException as error:
         error.show(shown := io.StringIO())
         terminal.tell(shown.getvalue().rstrip("\n"))
+        if as_json:
+            terminal.tell_json(OperatorError(error.format_message(), code="usage"))
         return error.exit_code
     except click.exceptions.Exit as end:
         return end.exit_code

@@ -18,6 +18,7 @@ from zkd.config import risks
 from zkd.config.document import markdown, sample
 from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
+from zkd.config.key import KeyAction
 from zkd.config.loader import Examination
 from zkd.config.model import Config
 from zkd.ops.client.target import Target
@@ -179,7 +180,7 @@ def _print_below(console: Console, text: Text) -> None:
 
 def _meaning(row: KeyRow) -> str:
     """Return the help of a key, with a note if zkd does not simply apply the key."""
-    own = row.zkd.removeprefix("applied").removeprefix(". ")
+    own = row.zkd.removeprefix(KeyAction.APPLY).removeprefix(". ")
     return f"{row.meaning} {own[:1].upper()}{own[1:]}".rstrip()
 
 

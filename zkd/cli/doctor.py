@@ -28,6 +28,7 @@ from zkd.ops.diagnosis.tree_checks import (
 )
 from zkd.ops.local.members import Replies
 from zkd.ops.local.server_files import is_configuration
+from zkd.ops.reasons import one_line, reason_lists
 
 _ALONE = (
     "warning: only one server was queried, so no trees were compared; specify the addresses of "
@@ -89,7 +90,8 @@ def all_(target: Target, as_json: bool) -> None:
     trees = compare_trees(target, names) if len(names) > 1 else None
     if as_json:
         servers = [
-            status.as_object() | {"faults": checkup.faults_of(status)} for status in statuses
+            status.as_object() | reason_lists("faults", checkup.faults_of(status))
+            for status in statuses
         ]
         rows = list(map(checkup.file_object, exposed))
         compared = None if trees is None else trees.as_object()
@@ -99,10 +101,10 @@ def all_(target: Target, as_json: bool) -> None:
     else:
         for server in statuses:
             faults, mode = checkup.faults_of(server), server.facts.get("mode", "in an unknown mode")
-            say(f"{server.server}: {'; '.join(faults) or f'serving, {mode}'}")
-            for text in server.facts.get("problems", ()):
-                if text not in faults:
-                    say(f"  warning: {text}")
+            say(f"{server.server}: {one_line(faults) or f'serving, {mode}'}")
+            for problem in server.problems():
+                if problem not in faults:
+                    say(f"  warning: {problem}")
         _print_members(reports, named={status.member for status in statuses})
         if trees is not None:
             _print_trees(trees)
@@ -262,5 +264,7 @@ def _file_and_server(paths: Sequence[Path]) -> tuple[Path | None, Path | None]:
         raise click.UsageError("specify at most one FILE (NAME.tar.gz) and one SERVER")
     if servers and not servers[0].exists() and ":" not in str(servers[0]):
         mend = "specify the server's CONFIG, its dataDir or HOST:PORT; FILE must end in .tar.gz"
-        raise OperatorError("there is no such configuration file", str(servers[0]), mend)
+        raise OperatorError(
+            "there is no such configuration file", str(servers[0]), mend, code="not_found"
+        )
     return next(iter(files), None), next(iter(servers), None)

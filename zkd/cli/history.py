@@ -21,12 +21,14 @@ from zkd.ops.archive.timeline import ZxidSpan
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.local.authors import with_authors
+from zkd.ops.reasons import reason_fields
+from zkd.telemetry.status.reasons import Reason
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")
 _TABLE_COLUMNS: Final = 140
 """A narrower terminal gets each change in several lines."""
-_NOT_IN_BACKUP: Final = "The client is not recorded in this backup."
+_NOT_IN_BACKUP: Final = Reason("not_recorded", "The client is not recorded in this backup.")
 
 
 class _Operation(click.Choice):  # type: ignore[type-arg]
@@ -104,7 +106,7 @@ def history(
             count += 1
             if change.caller is None and not change.by_server:
                 change.author_unknown = change.author_unknown or _NOT_IN_BACKUP
-                unknown[change.author_unknown] += 1
+                unknown[change.author_unknown.text] += 1
             if as_json:
                 options.print_json(as_object(change, with_data), flush=False)
             else:
@@ -153,7 +155,7 @@ def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
         "address": caller and caller.address,
         "identity": caller and caller.identity,
         "server": caller and caller.server,
-        "author_unknown": change.author_unknown,
+        **reason_fields("author_unknown", change.author_unknown),
     }
     has_data = with_data and change.size is not None
     return {**shown, **data_fields(change.data)} if has_data else shown

@@ -78,7 +78,12 @@ def show(
             for node in islice(subtree_nodes(reader, path), None if recursive else 1):
                 if raw and is_omitted(node.data):
                     what = f"the history omits the value at 0x{point.zxid:x} (history.omit)"
-                    raise OperatorError(what, path, "read it from a backup, with --from-backup")
+                    raise OperatorError(
+                        what,
+                        path,
+                        "read it from a backup, with --from-backup",
+                        code="values_omitted",
+                    )
                 if raw:
                     sys.stdout.buffer.write(node.data or b"")
                 else:
@@ -120,7 +125,9 @@ def diff(
         ):
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is a znode path, and CONFIG comes after it: zkd diff A B / CONFIG"
-                raise OperatorError("this znode did not exist at either point in time", path, mend)
+                raise OperatorError(
+                    "this znode did not exist at either point in time", path, mend, code="no_node"
+                )
             changes = differences(subtree_nodes(first, path), subtree_nodes(second, path), counts)
             if as_json:
                 where = Path(source.where)

@@ -31,6 +31,7 @@ from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import folder_of_server
 from zkd.ops.local.server_files import arguments_for, is_configuration
+from zkd.ops.reasons import reason_fields
 from zkd.ops.restore import live
 from zkd.ops.restore.last_change import last_change
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
@@ -432,7 +433,8 @@ def _print_plan(preview: Preview, as_json: bool) -> None:
         "rejected_by_members": preview.rejected_by_members,
     }
     if as_json:
-        head = _live_report(past, request, plan, plan.counts) | {"refusal": refusal} | effects
+        head = _live_report(past, request, plan, plan.counts)
+        head |= reason_fields("refusal", refusal) | effects
         steps = ({"op": verb, "path": path} for verb, path in plan.steps())
         options.print_json_with_list(head, "plan", steps)
         return

@@ -42,20 +42,24 @@ def parse(arguments: Sequence[str]) -> tuple[str | None, dict[str, str]]:
         argument = rest.pop(0)
         if options_end or not argument.startswith("-") or argument == "-":
             if config is not None:
-                raise OperatorError("more than one configuration file", argument, _MEND)
+                raise OperatorError(
+                    "more than one configuration file", argument, _MEND, code="usage"
+                )
             config = argument
         elif argument == "--":
             options_end = True
         elif argument == "--set" or argument.startswith("--set="):
             if argument == "--set" and not rest:
-                raise OperatorError("--set requires KEY=VALUE", "the command line", _MEND)
+                raise OperatorError(
+                    "--set requires KEY=VALUE", "the command line", _MEND, code="usage"
+                )
             pair = rest.pop(0) if argument == "--set" else argument.removeprefix("--set=")
             key, equals, value = pair.partition("=")
             if not equals or not key.strip():
-                raise OperatorError("--set requires KEY=VALUE", repr(pair), _MEND)
+                raise OperatorError("--set requires KEY=VALUE", repr(pair), _MEND, code="usage")
             overrides[key.strip()] = value.strip()
         else:
-            raise OperatorError("unknown option", argument, _MEND)
+            raise OperatorError("unknown option", argument, _MEND, code="usage")
     return config, overrides
 
 

@@ -32,7 +32,9 @@ def sessions(session: int | None, members: str | None, target: Target, as_json: 
     replies = rows.replies or Replies()
     options.warn_of(replies.warnings())
     if session is not None and not rows.rows:
-        raise OperatorError("there is no such session", hex(session), "see `zkd sessions`")
+        raise OperatorError(
+            "there is no such session", hex(session), "see `zkd sessions`", code="no_session"
+        )
     if as_json:
         silent = {"silent_members": replies.silent_json()} if of_all else {}
         options.print_json({"sessions": rows.rows, **silent})

@@ -21,6 +21,7 @@ from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
 from zkd.cli.shell_commands import COMMANDS, FILE, CommandSpec, Typist
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
+from zkd.cli.terminal import tell_json
 from zkd.config import Config
 from zkd.ops.client.connection import CLOSED
 from zkd.ops.client.server_status import DIAGNOSIS_S, reason, wait_for
@@ -83,7 +84,7 @@ class Shell:
     @property
     def client(self) -> Client:
         if self._client is None or self._client.state == CLOSED or self._login_refused:
-            raise ShellError("Not connected")
+            raise ShellError("Not connected", code="no_connection")
         return self._client
 
     @property
@@ -159,12 +160,18 @@ class Shell:
                 hosts = self._client.hosts if self._client is not None else self.hosts
                 if why := reason(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self.tls):
                     self.err(f"{self.hosts}: {why}")
-            self.status = 1
+            self._failed(1, explain(error), error.name)
         except NotSent as error:
             self.err(str(error))
-            self.status = error.status if isinstance(error, ShellError) else 1
+            status = error.status if isinstance(error, ShellError) else 1
+            self._failed(status, str(error), error.code)
         sys.stdout.flush()
         return self.status
+
+    def _failed(self, status: int, what: str, code: str) -> None:
+        self.status = status
+        if self.as_json:
+            tell_json(OperatorError(what, code=code))
 
     def _run(self, words: list[str]) -> None:
         name, rest = words[0], words[1:]
@@ -175,7 +182,7 @@ class Shell:
         if command is None:
             raise _unknown(name)
         if self.as_json and not command.reads:
-            raise ShellError(f"{name} has no JSON output: omit --json")
+            raise ShellError(f"{name} has no JSON output: omit --json", code="usage")
         arguments = Arguments(rest, command.options)
         if arguments.has(FILE) and arguments.words:
             arguments.words.insert(1, "")  # the file takes the place of the data
@@ -184,7 +191,7 @@ class Shell:
             ):
                 raise ShellError("specify either the data or --file, not both")
         if len(arguments.words) < command.arguments:
-            raise ShellError(command.usage_line)
+            raise ShellError(command.usage_line, code="usage")
         if len(arguments.words) > command.most:
             self._too_many(command, arguments.words[command.most :])
         if name != "version":
@@ -202,7 +209,7 @@ class Shell:
         if " data" in command.usage:
             what += "\nQuote data that contains spaces: 'two words'"
         if self.person is not None or command.deletes_all:
-            raise ShellError(what)
+            raise ShellError(what, code="usage")
         self.err(f"ignored: {what}")
 
     def _wait_connected(self) -> None:
@@ -214,7 +221,7 @@ class Shell:
 
         if why := wait_for(self.client, within_s, self.tls, tell):
             waited = f" within {within_s:g} s" if time.monotonic() - began >= within_s else ""
-            raise ShellError(f"no connection to {self.hosts}{waited}: {why}")
+            raise ShellError(f"no connection to {self.hosts}{waited}: {why}", code="no_connection")
 
     def _own(self, name: str, rest: list[str]) -> None:
         if name in ("quit", "exit"):
@@ -227,7 +234,7 @@ class Shell:
             try:
                 self.connect(rest[0] if rest else self.hosts)
             except OperatorError as error:
-                raise ShellError(f"{self.hosts}: {error.what}") from None
+                raise ShellError(f"{self.hosts}: {error.what}", code=error.code) from None
         elif name == "printwatches":
             if rest:
                 self.print_watches = rest[0] == "on"
@@ -265,7 +272,7 @@ def _unknown(name: str) -> ShellError:
     near = difflib.get_close_matches(name.lower(), lower, 1)
     hint = f"Did you mean {lower[near[0]]}? " if near else ""
     text = f"Command not found: Command not found {printable(name)}"
-    return ShellError(f"{text}\n{hint}`help` lists the commands.", NOT_FOUND)
+    return ShellError(f"{text}\n{hint}`help` lists the commands.", NOT_FOUND, code="usage")
 
 
 def usage(name: str | None = None) -> str:

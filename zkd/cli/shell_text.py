@@ -20,10 +20,10 @@ _RARE = re.compile(r"[^\n\t\\ -~]+")
 
 
 class ShellError(NotSent):
-    """A command that has failed, with the exit status of a one-shot use."""
+    """A shell command has failed. `status` is the exit status if it was the last command."""
 
-    def __init__(self, message: str, status: int = 1) -> None:
-        super().__init__(message)
+    def __init__(self, message: str, status: int = 1, *, code: str = "") -> None:
+        super().__init__(message, code=code)
         self.status = status
 
 

@@ -53,7 +53,7 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
             print_node(node, with_data, as_json)
     if path is not None and not count:
         where = target.path or target.files.data_dir
-        raise OperatorError("there is no such znode", path, f"it is not in {where}")
+        raise OperatorError("there is no such znode", path, f"it is not in {where}", code="no_node")
     if not as_json:
         print(f"{plural(count, 'znode')} at 0x{tree.zxid:x}, {size} bytes of data")
 

@@ -101,7 +101,9 @@ def _standard_input() -> str:
     raw = sys.stdin.buffer.read(QUERY_BYTES + 1)
     if len(raw) > QUERY_BYTES:
         what = f"the query is longer than the limit of {QUERY_BYTES >> 20} MiB"
-        raise OperatorError(what, "standard input", "specify one SELECT statement")
+        raise OperatorError(
+            what, "standard input", "specify one SELECT statement", code="too_large"
+        )
     return textfiles.text_of(raw, "the query", "standard input").strip()
 
 

@@ -6,13 +6,16 @@ separate commands. `zkd serve` uses this module, so it imports no third-party li
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import takewhile
 from typing import Final, TextIO
 
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 
 INDENT: Final = 4
@@ -86,6 +89,29 @@ def record(head: Iterable[str], fields: Iterable[tuple[str, str]], room: int) ->
             text = f"{title}: {value}"
             pieces += filled(text.split(" "), room - INDENT, 0)
     return "\n".join(filled(pieces, room, gap="  "))
+
+
+def code_line(code: str) -> str:
+    """Return the line that shows the code of an error or a finding below its text."""
+    return f"  code: {code}"
+
+
+def with_code(text: str, code: str) -> str:
+    """Return a message as one printable line, followed by the line of its code if it has one."""
+    return f"{printable(text)}\n{code_line(code)}" if code else printable(text)
+
+
+def tell_json(error: OperatorError) -> None:
+    """Print an error as one line of JSON on standard error, for a command that has --json.
+
+    Standard output is left alone, because a program takes any JSON there for a result.
+    """
+    print(json.dumps({"error": error.fields()}), file=sys.stderr, flush=True)
+
+
+def wants_json(arguments: Sequence[str]) -> bool:
+    """Return whether a command line has --json. This works also if the line cannot be parsed."""
+    return "--json" in takewhile(lambda argument: argument != "--", arguments)
 
 
 def tell(text: str) -> None:

@@ -10,6 +10,7 @@ import click
 from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options
+from zkd.cli.terminal import code_line
 from zkd.config.loader import read_members
 from zkd.config.tls import ca_directory
 from zkd.config.tls.authority import DAYS
@@ -135,6 +136,8 @@ def _print(prefix: str, findings: Sequence[TlsFinding]) -> None:
     for finding in findings:
         click.echo(f"  {'error' if finding.wrong else 'warning'}: {printable(finding.what)}")
         click.echo(f"    where: {printable(finding.where)}\n    to fix it: {finding.mend}")
+        if finding.code:
+            click.echo(f"  {code_line(finding.code)}")
 
 
 def _parsed(server: str) -> tuple[str, list[str]]:

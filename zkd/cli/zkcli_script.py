@@ -66,10 +66,12 @@ def _parse(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
         elif words:
             options[option] = words.pop(0)
         else:
-            raise OperatorError("this option requires a value", option, _USAGE)
+            raise OperatorError("this option requires a value", option, _USAGE, code="usage")
     timeout = options["-timeout"]
     if not (timeout.isdecimal() and len(timeout) < 11 and int(timeout)):
-        raise OperatorError(f"{timeout!r} is not a number of milliseconds", "-timeout", _USAGE)
+        raise OperatorError(
+            f"{timeout!r} is not a number of milliseconds", "-timeout", _USAGE, code="usage"
+        )
     return options, words
 
 

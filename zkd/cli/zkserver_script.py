@@ -57,7 +57,9 @@ def _pid_file(file: Path) -> Path:
         return Path(named)
     if data_dir := configuration.examine(file, _overrides(file)).raw.get("dataDir"):
         return Path(data_dir, PID_NAME)
-    raise OperatorError("dataDir is not set", str(file), "add the line dataDir=DIRECTORY")
+    raise OperatorError(
+        "dataDir is not set", str(file), "add the line dataDir=DIRECTORY", code="missing_key"
+    )
 
 
 def _output_file(data_dir: Path) -> Path:

@@ -62,6 +62,7 @@ class Exposure:
     """What else is to be done."""
     starts: bool = False
     """Whether a server starts in spite of it."""
+    code: str = "files_exposed"
 
 
 def open_secrets(files: Iterable[Path]) -> Iterator[Exposure]:

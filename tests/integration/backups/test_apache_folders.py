@@ -19,6 +19,7 @@ import pytest
 
 from tests.compatibility.conformance.servers import KINDS, missing
 from tests.harness import wire
+from tests.harness.errors import assert_fails
 from tests.harness.servers import Server, free_port
 from tests.harness.trees import READER_ID, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
@@ -136,8 +137,7 @@ def test_there_and_back(
     old = KINDS[kind](SETTINGS | small, folder=tmp_path / "old")
     with started(old):
         wire.Client(old.port).close()
-        status, printed = run_zkd("import", data, log, "--data", tmp_path / "early")
-        assert (status, "still writing" in printed) == (2, True)
+        assert_fails(run_zkd("import", data, log, "--data", tmp_path / "early"), "server_running")
         session, last_seen = kill_under_load([old], writes)
 
     line = {"server.1": f"127.0.0.1:{free_port()}:{free_port()}", "frontends": "1"}

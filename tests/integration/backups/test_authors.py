@@ -4,6 +4,7 @@ cases."""
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 import sys
@@ -102,8 +103,11 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
         for sid in (asked, taker, leader):
             servers[sid].stop()
         shutil.rmtree(servers[asked].data_dir / "history")
-        assert "were not asked" in run_zkd("history", "/last", config)[1]
+        assert (
+            '"author_unknown_code": "not_running"'
+            in run_zkd("history", "/last", config, "--json")[1]
+        )
         ask = f"{shlex.quote(sys.executable)} -m zkd history callers {tmp_path}/{{id}}.cfg"
         assert last.items() <= shown(config, "--ask", ask).items()
         failed = run_zkd("history", "/last", config, "--ask", "false")[1]
-        assert f"server {taker} did not respond" in failed
+        assert re.search(rf"server {taker} .*history\.ask", failed)

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from tests.harness.disks import fill, mounted
+from tests.harness.errors import assert_error, assert_fails, codes_in
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import lives
 from tests.harness.servers import free_port
@@ -192,11 +193,10 @@ def test_old_transactions_are_removed_and_not_sent_again(backups: Backups) -> No
 
 
 @pytest.mark.parametrize(
-    ("lost", "words"),
-    [(0, "are missing"), (1, "are missing"), (2, "are missing"), ("cut", "is incomplete")],
+    ("lost", "code"), [(0, "log_gap"), (1, "log_gap"), (2, "log_gap"), ("cut", "truncated")]
 )
 def test_verify_finds_a_missing_or_cut_file_and_a_backup_replaces_it(
-    backups: Backups, metrics: Metrics, lost: int | str, words: str
+    backups: Backups, metrics: Metrics, lost: int | str, code: str
 ) -> None:
     for _ in range(4):
         backups.grow()
@@ -205,8 +205,7 @@ def test_verify_finds_a_missing_or_cut_file_and_a_backup_replaces_it(
         path.write_bytes(path.read_bytes()[:-5])
     else:
         path.unlink()
-    status, printed = backups.run("verify")
-    assert (status, words in printed, "NOT good" in printed) == (1, True, True), printed
+    assert_fails(backups.run("verify", "--json"), code, '"good": false', status=1)
     assert metrics()["verify_failed"] == 1
     assert lost == "cut" or "nothing" in backups.run("list")[1]
     path.unlink(missing_ok=True)
@@ -219,8 +218,7 @@ def test_verify_reads_snapshots_that_the_newest_state_does_not_need(backups: Bac
     backups.grow("--snapshot")
     path = backups.to / backups.timeline().snapshots[0].name
     path.write_bytes(path.read_bytes()[:100])
-    status, printed = backups.run("verify")
-    assert (status, f"{path}: " in printed, "is incomplete" in printed) == (1, True, True), printed
+    assert_fails(backups.run("verify"), "truncated", f"{path}: ", status=1)
 
 
 def test_verify_finds_a_transaction_that_gives_another_tree(backups: Backups) -> None:
@@ -263,8 +261,7 @@ def test_a_full_destination_keeps_its_backup_and_is_purged(
         fill(backups.to)
         before = backups.files()
         backups.write(os.urandom(50_000))
-        status, printed = backups.run()
-        assert (status, "disk is full" in printed) == (2, True), printed
+        assert_fails(backups.run(), "disk_full")
         assert backups.files() == before
         assert metrics()["failed"] == 1
         assert backups.json("verify")["good"]
@@ -275,11 +272,11 @@ def test_a_full_destination_keeps_its_backup_and_is_purged(
 def test_a_destination_that_is_not_mounted_is_not_filled(backups: Backups) -> None:
     backups.grow()
     shutil.rmtree(backups.to)
-    assert "does not exist" in backups.run()[1]
+    assert_error(backups.run()[1], "directory_missing")
     backups.to.mkdir()
-    status, printed = backups.run()
-    assert (status, "mount its volume" in printed, backups.files()) == (2, True, {})
-    assert "no backup found" in backups.run("verify")[1]
+    assert_fails(backups.run(), "backups_missing", "--start-over")
+    assert backups.files() == {}
+    assert_error(backups.run("verify")[1], "no_backup")
     assert backups.json("--start-over")["snapshot"] is not None
 
 
@@ -289,8 +286,7 @@ def test_the_backups_of_another_ensemble_are_left_alone(
     backups.grow()
     before = backups.files()
     other = Backups(backups.run_zkd, zookeeper, backups.to)
-    status, printed = other.run()
-    assert (status, "backups of another" in printed) == (2, True), printed
+    assert_fails(other.run(), "other_ensemble")
     assert backups.files() == before
     other.json("--take-over")
     other.grow()
@@ -387,12 +383,12 @@ def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     backups.use_commands("get", "list", "delete", put=f"{put}cat > {backups.to}/{{name}}")
     with backups.started() as process:
         until(lambda: stall.exists() and stall.read_text())
-        assert "another zkd backup" in backups.run()[1]
+        assert_error(backups.run()[1], "directory_in_use")
         process.send_signal(ending)
         assert process.wait(60) != 0
         until(lambda: not lives(int(stall.read_text())))
     assert [len(data) for name, data in backups.files().items() if "tree" in name] == [50]
-    assert "no backup found" in backups.run("list")[1]
+    assert_error(backups.run("list")[1], "no_backup")
     backups.grow()
     assert backups.json("verify")["restored"]["digest_equal"]
 
@@ -418,7 +414,8 @@ def test_follow_outlasts_restarts_restores_and_an_absent_destination(
         followed()
         away = backups.to.rename(tmp_path / "away")
         backups.write()
-        until(lambda: "mount its volume" in backups.printed.read_text())
+        codes = {"directory_missing", "backups_missing"}
+        until(lambda: codes.intersection(codes_in(backups.printed.read_text())))
         away.rename(backups.to)
         followed()
         backups.disconnect()

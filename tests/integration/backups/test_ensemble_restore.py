@@ -17,6 +17,7 @@ from kazoo.client import KazooClient
 from tests.harness import wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
 from tests.harness.ensemble import APACHE, ZKD, Ensemble, configured
+from tests.harness.errors import codes_in
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.harness.words import monitor
@@ -227,7 +228,7 @@ def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     with creating(client, "/busy"):
         answer = until(lambda: not_done(restore(one, taken)))
     assert answer.status == 500
-    assert "clients kept writing" in answer.json["error"]
+    until(lambda: "concurrent_writes" in codes_in(one.log.read_text()))
     assert restore(one, taken).status == 200
     client.sync("/")
     assert client.get_children("/busy") == []

@@ -11,6 +11,7 @@ import pytest
 
 import zkd.testing
 from tests.harness import wire
+from tests.harness.errors import assert_fails
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
@@ -157,8 +158,7 @@ def test_show_and_diff(server, run_zkd) -> None:
     deleted = client.last_zxid
     client.create("/app/new")
     assert run_zkd("show", "/app/old", server.data_dir, "--before", deleted, "--raw") == (0, "x")
-    status, printed = run_zkd("show", "/app/old", server.data_dir)
-    assert (status, "did not exist" in printed) == (2, True)
+    assert_fails(run_zkd("show", "/app/old", server.data_dir), "no_node", "/app/old")
     status, printed = run_zkd("diff", first, "now", "/app", server.data_dir, "--json")
     assert status == 1
     assert [(one["path"], one["only_in"]) for one in json.loads(printed)["differences"]] == [
@@ -170,20 +170,19 @@ def test_show_and_diff(server, run_zkd) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "code", "fact"),
     [
-        (["history", "app"], "not a znode path"),
-        (["history", "/a", "--op", "GETD"], "'GETD' is not one of"),
-        (["history", "/a", "--since", "soon"], "an age like"),
-        (["history", "/a", "/no/such/folder"], "no such file or directory"),
-        (["history", "/a", "/proc/sys/vm"], "no backup or server data"),
-        (["restore", "--to-zxid", "2h"], "not a zxid"),
-        (["restore", "--to-time", "1h", "--to-zxid", "1"], "only one point in time"),
+        (["history", "app"], "usage", "'app'"),
+        (["history", "/a", "--op", "GETD"], "usage", "'GETD'"),
+        (["history", "/a", "--since", "soon"], "usage", "'soon'"),
+        (["history", "/a", "/no/such/folder"], "not_found", "/no/such/folder"),
+        (["history", "/a", "/proc/sys/vm"], "no_data", "/proc/sys/vm"),
+        (["restore", "--to-zxid", "2h"], "usage", "'2h'"),
+        (["restore", "--to-time", "1h", "--to-zxid", "1"], "usage", "--before"),
     ],
 )
-def test_mistakes_are_named(arguments: list[str], said: str, run_zkd) -> None:
-    status, printed = run_zkd(*arguments)
-    assert (status, said in printed) == (2, True), printed
+def test_mistakes_are_named(arguments: list[str], code: str, fact: str, run_zkd) -> None:
+    assert_fails(run_zkd(*arguments), code, fact)
 
 
 @pytest.mark.slow("repetitions")
@@ -247,8 +246,9 @@ def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zk
             assert samples()["zkd_history_reach_seconds"] > 0
             until(lambda: samples()["zkd_history_shortfall_seconds"] > 6 * 86400)
             until(lambda: "history.short" in server.log.read_text())
-            status, printed = run_zkd("show", "/old", first.data_dir, "--before", deleted)
-            assert (status, "is not available" in printed) == (2, True)
+            assert_fails(
+                run_zkd("show", "/old", first.data_dir, "--before", deleted), "moment_unavailable"
+            )
             until(lambda: run_zkd("show", "/", first.data_dir)[0] == 0)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_error
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.storage.files import HISTORY_NAME, value_files
@@ -68,7 +69,7 @@ def test_commands_and_the_history_go_on(zookeeper: Server, run_zkd: RunZkd, tmp_
     until(lambda: any(history.glob("*.json")))
     run("backup", "--to", to)
     write_and_damage(zookeeper, "/a")
-    assert "to fix it: stop the server" in run("check", status=1)
+    assert_error(run("check", status=1), "log_corrupt", "--accept-log-end")
     run("snapshot", "--output", tmp_path / "snapshot.zkd")
     write_and_damage(zookeeper, "/b")
     assert json.loads(run("backup", "--to", to, "--json"))["gap"]

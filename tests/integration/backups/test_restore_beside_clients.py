@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -48,7 +49,7 @@ def test_a_held_lock_stays_and_a_stale_version_fails(server: Server, run_zkd: Ru
     stale = [0, client.set("/app", b"new").version]
     session = hex(client.client_id[0])
 
-    assert f"keep {held} and its ancestors: session {session}" in run_zkd(*arguments, "--plan")[1]
+    assert re.search(f"(?m)^keep {held} .*{session}", run_zkd(*arguments, "--plan")[1])
     done = json.loads(run_zkd(*arguments, "--json")[1])
     assert (done["deleted"], done["ephemerals_kept"]) == (0, [{"path": held, "session": session}])
     assert client.get("/app")[0] == b"old"

@@ -10,6 +10,7 @@ import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 
 import zkd.testing
+from tests.harness.errors import assert_fails
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server
 
@@ -60,8 +61,8 @@ def test_an_undone_deletion_counts_as_a_creation(server: Server, restore: Restor
     client.set(client.create("/twice"), b"2")
     client.delete("/twice")
     assert restore("/twice", "--undo")[0] == 0
-    status, text = restore("/twice", "--undo")
-    assert (status, "since its creation" in text, client.get("/twice")[0]) == (2, True, b"2")
+    assert_fails(restore("/twice", "--undo"), "nothing_to_undo")
+    assert client.get("/twice")[0] == b"2"
 
 
 def test_a_change_between_the_deletions_is_named(server: Server, restore: Restore) -> None:
@@ -102,15 +103,14 @@ def test_the_named_zxid_undoes_what_is_left(server: Server, restore: Restore) ->
     status, text = restore("/two", "--undo")
     assert status == 0, text
     assert client.get_children("/two") == []
-    (zxid,) = re.findall(r"warning: earlier deletions .* --before (\w+)", text)
+    (zxid,) = re.findall(r"warning: .*--before (\w+)", text)
     assert restore("/two", "--before", zxid)[0] == 0
     assert client.get_children("/two") == ["child"]
 
     client.delete("/two", recursive=True)
     client.create("/two/newer", makepath=True)
     status, text = restore("/two", "--undo")
-    assert status == 2
-    assert "but created again" in text
+    assert_fails((status, text), "node_exists", "--before")
     (zxid,) = re.findall(r"--before (\w+)", text)
     assert restore("/two", "--before", zxid, "--only-missing")[0] == 0
     assert sorted(client.get_children("/two")) == ["child", "newer"]
@@ -123,16 +123,15 @@ def test_what_cannot_be_undone_is_refused(server: Server, restore: Restore) -> N
         owner.create(path, ephemeral=True)
     owner.delete("/released")
     owner.stop()
-    for path, more, message in [
-        ("/never", (), "the history has no change of this znode since"),
-        ("/created", (), "has not changed since its creation"),
-        ("/released", (), "an ephemeral znode cannot be restored"),
-        ("/closed", (), "an ephemeral znode cannot be restored"),
-        ("/created", ("--at", "1m"), "finds the point in time"),
-        ("/created", ("--from-backup",), "finds the point in time"),
+    for path, more, code in [
+        ("/never", (), "no_change_recorded"),
+        ("/created", (), "nothing_to_undo"),
+        ("/released", (), "ephemeral_znode"),
+        ("/closed", (), "ephemeral_znode"),
+        ("/created", ("--at", "1m"), "usage"),
+        ("/created", ("--from-backup",), "usage"),
     ]:
-        status, text = restore(path, "--undo", *more)
-        assert (status, message in text) == (2, True), text
+        assert_fails(restore(path, "--undo", *more), code, more[0] if more else path)
     assert client.exists("/created")
 
 
@@ -147,8 +146,7 @@ def test_a_change_that_a_restore_has_discarded_is_not_undone(run_zkd: RunZkd) ->
         server.stop()
         assert run_zkd(*restore, "--at", zxid, "--replace")[0] == 0
         server.start()
-        status, text = run_zkd(*restore, "--path", "/a", "--undo")
-        assert (status, "no change of" in text) == (2, True), text
+        assert_fails(run_zkd(*restore, "--path", "/a", "--undo"), "no_change_recorded")
         client = server.client()
         client.set("/a", b"bad")
         assert run_zkd(*restore, "--path", "/a", "--undo")[0] == 0

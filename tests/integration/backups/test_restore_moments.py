@@ -18,6 +18,7 @@ from kazoo.security import make_digest_acl
 
 import zkd.testing
 from tests.harness import disks
+from tests.harness.errors import assert_fails
 from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.ops.archive.history import time_text
@@ -115,7 +116,7 @@ def test_show_gives_the_stats_of_the_model(written: tuple[Server, Load], run_zkd
         wanted = {p: n for p, n in load.at(zxid).items() if f"{p}/".startswith("/shop/a/")}
         status, printed = run_zkd("show", "/shop/a", server.data_dir, "-R", "--at", zxid, "--json")
         if not wanted:
-            assert (status, "did not exist" in printed) == (2, True)
+            assert_fails((status, printed), "no_node")
             continue
         shown = {one["path"]: one["stat"] for one in map(json.loads, printed.splitlines())}
         assert shown.keys() == wanted.keys()
@@ -265,23 +266,17 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     last = client.last_zxid
     restore = "restore", "--data", zookeeper.data_dir
 
-    status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace")
-    assert (status, "is running" in printed, WHILE_RUNNING in printed) == (2, True, True)
+    assert_fails(
+        run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace"),
+        "server_running",
+        WHILE_RUNNING,
+    )
     zookeeper.stop()
     before = contents(zookeeper.data_dir)
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]))
     assert (status, "--replace" in printed) == (2, True)
     for moment in (("--to-time", "2020-01-01"), ("--to-time", "2099-01-01"), ("--to-zxid", "0x99")):
-        status, printed = run_zkd(*restore, *moment, "--replace")
-        assert (
-            status,
-            "is not available" in printed,
-            "choose a point" in printed,
-        ) == (
-            2,
-            True,
-            True,
-        )
+        assert_fails(run_zkd(*restore, *moment, "--replace"), "moment_unavailable")
     assert "change /a\n" in run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--plan")[1]
     lock = zookeeper.data_dir / "zkd.lock"
     assert contents(zookeeper.data_dir) | {lock: b""} == before | {lock: b""}
@@ -307,8 +302,7 @@ def test_the_data_of_another_ensemble_are_refused(
     other, load = written
     zookeeper.client().create("/mine")
     restore = "restore", other.data_dir, "--data", zookeeper.data_dir, "--to-zxid", max(load.done)
-    status, printed = run_zkd(*restore, "--live")
-    assert (status, "another ensemble" in printed) == (2, True)
+    assert_fails(run_zkd(*restore, "--live"), "other_ensemble")
     assert served(zookeeper.port) == {}
     assert run_zkd(*restore, "--path", "/b", "--other-ensemble")[0] == 0
     assert content(served(zookeeper.port), "/b") == content(load.at(max(load.done)), "/b")
@@ -323,8 +317,7 @@ def test_missing_and_cut_files_are_named(
     archive.mkdir()
     restore = "restore", archive, "--data", target, "--to-zxid", parse(segments[1].name).last
     (archive / segments[1].name).write_bytes(segments[1].read_bytes())
-    status, printed = run_zkd(*restore)
-    assert (status, "is not available" in printed) == (2, True)
+    assert_fails(run_zkd(*restore), "moment_unavailable")
     whole = segments[0].read_bytes()
     flipped = whole[:200] + bytes([whole[200] ^ 1]) + whole[201:]
     for damaged, said in ((whole[:-5], "incomplete"), (b"", "incomplete"), (flipped, "damaged")):
@@ -347,8 +340,7 @@ def test_no_space_for_the_temporary_tree(
         os.truncate(ballast, ballast.stat().st_size - (16 << 10))
         monkeypatch.setattr("tempfile.tempdir", str(small))
         target = "--data", tmp_path / "data", "--to-zxid", max(load.done)
-        status, printed = run_zkd("restore", server.data_dir, *target)
-        assert (status, "disk is full" in printed, "TMPDIR" in printed) == (2, True, True)
+        assert_fails(run_zkd("restore", server.data_dir, *target), "disk_full", "TMPDIR")
         assert list(small.iterdir()) == [ballast]
 
 
@@ -373,8 +365,7 @@ def test_the_history_of_a_directory_that_another_ensemble_had_is_refused(
     client = zookeeper.client()
     client.create("/mine")
     restore = "restore", *data, "--to-zxid", moment, "--live"
-    status, printed = run_zkd(*restore)
-    assert (status, "another ensemble" in printed) == (2, True), printed
+    assert_fails(run_zkd(*restore), "other_ensemble")
     assert client.exists("/mine")
     assert run_zkd(*restore, "--other-ensemble")[0] == 0
     assert client.get("/foreign")[0] == b"x"

@@ -16,9 +16,12 @@ from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
 from tests.harness.admin import ON, Api, port_of
+from tests.harness.errors import assert_fails
 from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.cli.restore import _EFFECTS
+from zkd.ops.restore.consequences import Gain, WidenedAcl
 from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.storage.database import PAGE_BYTES
 from zkd.testing import Server
@@ -84,10 +87,10 @@ def test_exceeded_limits_are_named(server: Server, run_zkd: RunZkd) -> None:
     ]
     for more in (["--plan"], []):
         text = run_zkd(*restore, "--only-missing", *more)[1]
-        assert re.search(r"warning: .*hard quota .*/shop .*\b6 of 4 znodes", text)
-        assert re.search(r"warning: .*tenant\.shop\.znodes .*\b6 of 5 znodes", text)
+        assert re.search(r"warning: .*hard quota\D*/shop\D+6\D+4\b", text)
+        assert re.search(r"warning: .*tenant\.shop\.znodes\D+6\D+5\b", text)
     assert re.search(r"restored .*missing znodes .*/shop ", text)
-    until(lambda: "/shop uses 150% of its hard quota" in run_zkd("doctor", server.data_dir)[1])
+    until(lambda: re.search(r"/shop\D+150%", run_zkd("doctor", server.data_dir)[1]))
 
 
 def test_a_restored_quota_is_compared_with_the_present_usage(
@@ -100,7 +103,7 @@ def test_a_restored_quota_is_compared_with_the_present_usage(
     client.delete("/zookeeper/quota/grown", recursive=True)
     client.create("/grown/child")
     restore = "restore", config_of(server), "--path", "/zookeeper/quota/grown", "--at", zxid
-    assert "hard quota of /grown is exceeded: 2 of 1 znodes" in run_zkd(*restore, "--plan")[1]
+    assert re.search(r"warning: .*hard quota\D*/grown\D+2\D+1\b", run_zkd(*restore, "--plan")[1])
 
 
 def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZkd) -> None:
@@ -133,7 +136,7 @@ def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZk
         assert not report(run_zkd, *restore, "--plan")["tenants_checked"]
         status, text = run_zkd(*restore)
         assert status == 0, text
-        assert re.search("warning: .*not checked.*`zkd check`", text), text
+        assert re.search("warning: .*`zkd check`", text), text
         assert server.client().exists("/shop/cart")
         status, _ = run_zkd("shell", "-s", server.hosts, "setquota", "-n", 2000, "/shop")
         assert (status, server.pids()) == (0, pids), server.log.read_text()
@@ -147,7 +150,7 @@ def test_widened_acls_are_named(server: Server, run_zkd: RunZkd) -> None:
     restore = "restore", config_of(server), "--path", "/acls", "--at", client.last_zxid
     for name in ("narrowed", "key"):
         client.set_acls(f"/acls/{name}", [ann, readers])
-    line = "warning: the ACL of /acls/key is widened: digest:eve:x gains w\n"
+    line = f"warning: {WidenedAcl('/acls/key', (Gain('digest', 'eve:x', 'w'),))}\n"
     assert line in run_zkd(*restore, "--plan")[1]
     widened = [{"path": "/acls/key", "gains": [{"scheme": "digest", "id": "eve:x", "perms": "w"}]}]
     assert report(run_zkd, *restore, "--only-missing", "--plan")["widened_acls"] == []
@@ -162,7 +165,7 @@ def test_the_acl_of_a_replaced_znode_is_compared(server: Server, run_zkd: RunZkd
     client.delete("/typed")
     client.create("/typed", acl=[make_acl("world", "anyone", read=True)], ephemeral=True)
     text = run_zkd(*restore, "--delete-ephemerals", "--plan")[1]
-    assert "warning: the ACL of /typed is widened: world:anyone gains cdwa\n" in text
+    assert re.search(r"warning: .*/typed .*world:anyone .*\bcdwa\b", text)
     client.delete("/typed")
 
 
@@ -181,8 +184,8 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
     try:
         assert report(run_zkd, *plan, "--live")["refusal"] is not None
         text = run_zkd(*plan, "--replace")[1]
-        assert "delete /later/lock\ndelete /later\nwarning: all sessions expire" in text
-        assert "reject this member" not in text
+        assert f"delete /later/lock\ndelete /later\nwarning: {_EFFECTS['sessions_expire']}" in text
+        assert _EFFECTS["rejected_by_members"] not in text
         assert not report(run_zkd, *plan, "--replace", "--keep-sessions")["sessions_expire"]
         kept = report(run_zkd, *plan, "--keep-log")
         assert (kept["plan"], kept["sessions_expire"], kept["refusal"]) == ([], False, None)
@@ -197,7 +200,7 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
         member.write_text(f"{config.read_text()}initLimit=10\nsyncLimit=5\n{''.join(lines)}")
         (server.data_dir / "myid").write_text("1")
         text = run_zkd("restore", snapshot, member, "--replace", "--plan")[1]
-        assert re.search("warning: .*reject this member", text)
+        assert f"warning: {_EFFECTS['rejected_by_members']}" in text
     finally:
         (server.data_dir / "myid").unlink(missing_ok=True)
         server.start()
@@ -213,21 +216,21 @@ def test_the_plan_refuses_a_log_that_does_not_continue_the_snapshot(
     assert run_zkd("restore", snapshots[0], "--data", tmp_path / "copy")[0] == 0
     restore = "restore", snapshots[1], "--data", tmp_path / "copy", "--keep-log"
     refused = run_zkd(*restore, "--plan")
-    assert (refused[0], "log cannot continue" in refused[1]) == (2, True)
+    assert_fails(refused, "log_gap")
     assert run_zkd(*restore) == refused
 
 
 @pytest.mark.parametrize(
-    ("fault", "said"),
+    ("fault", "code"),
     [
-        ("foreign snapshot", "of another ensemble"),
-        ("foreign history", "from another ensemble"),
-        ("damage", "is damaged"),
-        ("Apache's files", "contains Apache ZooKeeper data"),
+        ("foreign snapshot", "other_ensemble"),
+        ("foreign history", "other_ensemble"),
+        ("damage", "snapshot_damaged"),
+        ("Apache's files", "apache_data"),
     ],
 )
 def test_the_plan_refuses_what_a_replacement_refuses(
-    server: Server, run_zkd: RunZkd, stopped: Path, tmp_path: Path, fault: str, said: str
+    server: Server, run_zkd: RunZkd, stopped: Path, tmp_path: Path, fault: str, code: str
 ) -> None:
     data, snapshot = tmp_path / "data", tmp_path / "tree.zkd"
     shutil.copytree(stopped, data)
@@ -245,5 +248,5 @@ def test_the_plan_refuses_what_a_replacement_refuses(
         (data / "version-2").mkdir()
         (data / "version-2" / "log.1").touch()
     restore = "restore", *source, "--data", data, "--replace"
-    for status, text in (run_zkd(*restore, "--plan"), run_zkd(*restore)):
-        assert (status, said in text) == (2, True), text
+    for result in (run_zkd(*restore, "--plan"), run_zkd(*restore)):
+        assert_fails(result, code)

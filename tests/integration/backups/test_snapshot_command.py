@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_error, raises
 from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from zkd import config as configuration
@@ -272,7 +273,7 @@ def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
         client.stop()
         running.stop()
         assert main(["restore", "--undo", str(file)]) == 2
-        assert "no restore" in capsys.readouterr().err
+        assert_error(capsys.readouterr().err, "no_restore")
 
 
 def test_the_one_just_taken_stays_beside_those_of_an_earlier_server() -> None:
@@ -288,7 +289,7 @@ def test_a_file_is_never_overwritten(server: Server, tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("mine")
     with pytest.raises(OperatorError, match="exists"):
         take(server, tmp_path / "mine")
-    with pytest.raises(OperatorError, match="does not exist"):
+    with raises("not_found"):
         take(server, tmp_path / "no" / "folder")
     assert (tmp_path / "mine").read_text() == "mine"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["mine"]
@@ -305,7 +306,7 @@ def test_a_damaged_snapshot_is_not_taken_for_one(tmp_path: Path) -> None:
 
 
 def test_no_data(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match=r"no zkd .*data"):
+    with raises("no_data"):
         snapshot.take(configuration.load(None, {"dataDir": str(tmp_path)}), "zkd", None)
 
 
@@ -337,7 +338,7 @@ def test_the_command(server: Server, tmp_path: Path) -> None:
         check=False,
     )
     assert (again.returncode, again.stdout) == (2, "")
-    assert f"already exists\n  where: {tmp_path / 'out'}\n" in again.stderr
+    assert_error(again.stderr, "file_exists", tmp_path / "out")
 
 
 BAD_FORMATS = """
@@ -373,12 +374,12 @@ BAD_FORMATS = """
 
 
 @pytest.mark.parametrize(
-    ("name", "message"),
+    ("name", "code", "fact"),
     [
-        ("raises", "format raises failed: RuntimeError: no such luck"),
-        ("doubts", "damaged: line 1 is wrong"),
-        ("lies", "zxid is 0x0"),
-        ("unheard-of", "no plugin provides the snapshot format 'unheard-of'"),
+        ("raises", "plugin_failed", "RuntimeError: no such luck"),
+        ("doubts", "snapshot_damaged", "line 1 is wrong"),
+        ("lies", "snapshot_damaged", "0x0"),
+        ("unheard-of", "plugin_missing", "'unheard-of'"),
     ],
 )
 def test_a_format_that_fails_leaves_nothing(
@@ -387,12 +388,13 @@ def test_a_format_that_fails_leaves_nothing(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     name: str,
-    message: str,
+    code: str,
+    fact: str,
 ) -> None:
     server.client().ensure_path("/formats")
     plugins.add("snapshot.bad", BAD_FORMATS)
     monkeypatch.syspath_prepend(str(plugins.folder))
-    with pytest.raises(OperatorError, match=message):
+    with raises(code, fact):
         snapshot.take(config_of(server), name, tmp_path / "out")
     assert not list(tmp_path.glob("out*"))
 

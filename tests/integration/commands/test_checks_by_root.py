@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.commands import NOBODY, as_nobody
+from tests.harness.errors import assert_facts
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from tests.integration.logins.club import Site
@@ -93,10 +94,10 @@ def test_other_files_are_judged_too(place: Path, run_zkd: RunZkd, mistake: str) 
 @pytest.mark.parametrize(
     ("line", "status", "expected"),
     [
-        ("log.config={0}/log.yaml", 1, "the log file cannot be opened"),
-        ("runtime.dir={0}/run", 1, "the runtime directory cannot be created"),
-        ("dataLogDir={0}/log", 1, "nobody, cannot create dataLogDir"),
-        ("runtime.dir={0}/unit/run", 0, "the runtime directory cannot be created"),
+        ("log.config={0}/log.yaml", 1, "{0}/zkd.log"),
+        ("runtime.dir={0}/run", 1, "{0}/run"),
+        ("dataLogDir={0}/log", 1, "nobody"),
+        ("runtime.dir={0}/unit/run", 0, "{0}/unit/run"),
     ],
 )
 def test_what_the_start_creates_is_judged_too(
@@ -107,7 +108,9 @@ def test_what_the_start_creates_is_judged_too(
     with (place / "zoo.cfg").open("a") as file:
         file.write(line.format(place))
     found, text = run_zkd("config", "check", place / "zoo.cfg")
-    assert (found, expected in text, os.getresuid()) == (status, True, (0, 0, 0)), text
+    assert (found, expected.format(place) in text, os.getresuid()) == (status, True, (0, 0, 0)), (
+        text
+    )
 
 
 def test_a_draft_for_the_service_may_be_root_s_alone(
@@ -156,4 +159,4 @@ def test_a_plugins_secret_file_that_only_root_can_read_fails_the_check(
         file.write(f"plugin.auth.club.word.file={site.secret}\n")
     status, *output = run_zkd("config", "check", place / "zoo.cfg")
     assert status == 1
-    assert re.search(r"nobody.*cannot read .*plugin\.auth\.club\.word\.file", "".join(output))
+    assert_facts("".join(output), "nobody", "plugin.auth.club.word.file")

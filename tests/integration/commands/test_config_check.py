@@ -138,4 +138,4 @@ def test_a_port_that_would_stay_closed_is_a_warning(files: Path, run_zkd: RunZkd
 def test_a_misspelled_audit_sink_is_a_danger(files: Path, run_zkd: RunZkd) -> None:
     server = configured("audit.enable=true audit.sinks=log,jsno", files)
     status, (danger,) = findings(run_zkd, server, "danger")
-    assert (status, "no plugin audit.jsno" in danger) == (0, True)
+    assert (status, "audit.jsno" in danger) == (0, True)

@@ -25,6 +25,7 @@ from kazoo.security import make_digest_acl
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.commands import on_terminal
 from tests.harness.disks import fill, mounted
+from tests.harness.errors import assert_facts
 from tests.harness.process_tree import still
 from tests.harness.servers import Server
 from tests.harness.waiting import until
@@ -154,7 +155,7 @@ def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: Run
             codes = {problem["code"] for problem in console}
             return texts if same and codes >= {"tenant_near_limit", "process_died"} else []
 
-        assert "The tenant my-shop uses 950 of its 1,000 bytes" in " ".join(until(agreed, 60))
+        assert_facts(" ".join(until(agreed, 60)), "my-shop", 950, "1,000")
         for command in ("status", "doctor"):
             status, lines = on_terminal(command, one.data_dir)
             assert (status, "my-shop" in "".join(lines)) == (0, True), lines
@@ -169,7 +170,7 @@ def test_a_bundle_of_a_server_that_half_answers(
         status, text = run_zkd("doctor", "--bundle", file, "--data", server.data_dir, "-t", "1")
     assert (status, bool(re.search("missing: .*statistics .*storage", text))) == (0, True)
     files = unpacked(file)
-    assert "storage process" in files["README.txt"]
+    assert "storage" in files["README.txt"].partition("Missing:")[2]
     assert {"metrics.txt", "timeline.jsonl", "files.txt"} <= files.keys()
     assert run_zkd("doctor", f"--bundle={file}", "--data", server.data_dir)[0] == 2
     assert unpacked(file) == files
@@ -273,7 +274,7 @@ def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
         file.write(f"tickTime=never # password {PLANTED}broken\n")
     stopped = answer(run_zkd, "doctor", "--bundle", tmp_path / "down.tgz", zkd.config)
     assert running["missing"] == []
-    assert "no server" in stopped["missing"][0]
+    assert "metrics" in stopped["missing"][0]
     key = (zkd.folder / "data" / "session.key").read_text().strip()
     for made in (running, stopped):
         assert stat.S_IMODE(Path(made["file"]).stat().st_mode) == 0o600

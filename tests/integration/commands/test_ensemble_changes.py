@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
+from tests.harness.errors import assert_fails, codes_in
 from tests.harness.servers import Server, free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
@@ -40,8 +41,7 @@ def test_servers_join_leave_and_change_their_role(
     with members(kind, tmp_path) as found:
         found.start(1, 2, 3)
         here = ("-s", found.servers[1].hosts)
-        status, text = zkd("add", f"4={found.line(4)}", *here)
-        assert (status, bool(re.search("listening .*election port", text))) == (1, True), text
+        assert_fails(zkd("add", f"4={found.line(4)}", *here), "port_closed", status=1)
         found.start(4)
         status, text = zkd("add", f"4={found.line(4)}", *here, "--plan", "--json")
         plan = json.loads(text)
@@ -52,7 +52,7 @@ def test_servers_join_leave_and_change_their_role(
             assert (status, "done: " in text) == (0, True), text
         found.start(5, role="observer")
         status, text = zkd("replace", 4, f"5={found.line(5)}", *here)
-        assert (status, "stop server 4" in text) == (0, True), text
+        assert (status, "server 4" in text.partition("done:")[2]) == (0, True), text
         found.servers.pop(4).stop()
         status, text = zkd("status", *here, "--json")
         assert [one["id"] for one in json.loads(text)["members"]] == [1, 2, 3, 5]
@@ -83,25 +83,26 @@ def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
         here = ("-s", found.servers[1].hosts)
         before = zkd("status", *here, "--json")[1]
         quorum, election, client = found.ports[4]
-        for words, status, reason in (
-            (("remove", 2, 3), 1, "change one at a time"),
-            (("add", f"3={found.line(4)}"), 2, "server 3 already exists"),
-            (("add", f"4=127.0.0.1:{election}:{quorum};{client}"), 1, "are swapped"),
-            (("add", f"4=127.0.0.1:{quorum}:{free_port()};{client}"), 1, "nothing is listening on"),
-            (("add", f"4=127.0.0.1:{quorum}:{election};{free_port()}"), 1, "is not serving at"),
-            (("add", f"4=127.0.0.1:{quorum}:{election}:observr"), 2, "neither participant nor"),
+        for words, status, code in (
+            (("remove", 2, 3), 1, "quorum_removed"),
+            (("add", f"3={found.line(4)}"), 2, "member_exists"),
+            (("add", f"4=127.0.0.1:{election}:{quorum};{client}"), 1, "ports_swapped"),
+            (("add", f"4=127.0.0.1:{quorum}:{free_port()};{client}"), 1, "port_closed"),
+            (("add", f"4=127.0.0.1:{quorum}:{election};{free_port()}"), 1, "no_connection"),
+            (("add", f"4=127.0.0.1:{quorum}:{election}:observr"), 2, "invalid_membership"),
             (
                 ("add", f"4=127.0.0.1:{quorum}:{election}:{client}"),
                 2,
-                "semicolon before the client",
+                "invalid_syntax",
             ),
-            (("add", f"6=127.0.0.1:{quorum}:{election};{client}"), 1, "server 4 responds at"),
-            (("add", f"4={found.line(4)}", f"4={found.line(5)}"), 2, "server 4 is specified twice"),
-            (("add", "4=no-such-host.invalid:1:2;3"), 1, "cannot resolve"),
-            (("promote", 1), 2, "is already a voter"),
+            (("add", f"6=127.0.0.1:{quorum}:{election};{client}"), 1, "other_server"),
+            (("add", f"4={found.line(4)}", f"4={found.line(5)}"), 2, "duplicate_name"),
+            (("add", "4=no-such-host.invalid:1:2;3"), 1, "unknown_host"),
+            (("promote", 1), 2, "no_change"),
         ):
-            got, text = zkd(*words, *here)
-            assert (got, reason in text) == (status, True), text
+            assert_fails(zkd(*words, *here), code, status=status)
+        refused = json.loads(zkd("remove", 2, 3, *here, "--json")[1])
+        assert (refused["refused_codes"], len(refused["refused"])) == (["quorum_removed"], 1)
         after = zkd("status", *here, "--json")[1]
         assert json.loads(after)["version"] == json.loads(before)["version"]
 
@@ -117,27 +118,25 @@ def test_a_host_that_does_not_answer_is_not_added(tmp_path: Path, zkd: RunZkd) -
             status, text = zkd("add", f"4={found.line(4)}", *here)
         finally:
             process_tree.signal_all(reversed(frozen), signal.SIGCONT)
-        assert status == 1, text
-        assert "refused: server 4 is not serving" in text, text
-        assert "response in time" in text, text
+        assert_fails((status, text), "no_answer", "server 4", status=1)
+
         assert json.loads(zkd("status", *here, "--json")[1])["version"] == before
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(
-    ("setting", "value", "reason"),
+    ("setting", "value", "code"),
     [
-        ("skipACL", "no", "this user is not allowed to change the membership"),
-        ("reconfigEnabled", "false", "set reconfigEnabled=true on all members"),
+        ("skipACL", "no", "no_auth"),
+        ("reconfigEnabled", "false", "reconfig_disabled"),
     ],
 )
 def test_why_the_servers_refuse_a_change(
-    kind: type[Server], setting: str, value: str, reason: str, tmp_path: Path, zkd: RunZkd
+    kind: type[Server], setting: str, value: str, code: str, tmp_path: Path, zkd: RunZkd
 ) -> None:
     with members(kind, tmp_path) as found:
         found.start(1, 2, 3, **{setting: value})
-        status, text = zkd("demote", 1, "-s", found.servers[1].hosts)
-        assert (status, reason in text) == (2, True), text
+        assert_fails(zkd("demote", 1, "-s", found.servers[1].hosts), code)
 
 
 @pytest.mark.slow("repetitions")
@@ -152,10 +151,7 @@ def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
         found.spawn(4)
         here = ("-s", found.servers[1].hosts)
         before = zkd("status", *here, "--json")[1]
-        wanted = "data from another ensemble"
-        if kind is Server:
-            leads = f"server {found.leader()} is the leader in epoch 1"
-            wanted = f"has data from epoch 3, but {leads}: either the data belongs to another"
+        wanted = "epoch 3" if kind is Server else "version-2"
         for words in (("--plan",), ()):
             until(lambda words=words: wanted in zkd("add", f"4={found.line(4)}", *here, *words)[1])
         after = zkd("status", *here, "--json")[1]
@@ -171,7 +167,7 @@ def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
         found.start(1, 2, 3)
         found.spawn(4)
         server = found.servers[4]
-        until(lambda: "to another ensemble" in run_zkd("status", server.hosts)[1])
+        until(lambda: "epoch_conflict" in codes_in(run_zkd("status", server.hosts, "--json")[1]))
         tries = "learner.connected"
         led = found.servers[found.leader()]
         known = led.log.read_text().count(tries)
@@ -184,7 +180,7 @@ def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
         assert run_zkd(*command.split())[0] == 2, "it runs"
         server.stop()
         status, text = run_zkd(*command.split())
-        assert (status, "old data" in text) == (0, True), text
+        assert (status, "replaced-" in text) == (0, True), text
         server.start()
         status, text = run_zkd("ensemble", "add", f"4={found.line(4)}", "-s", led.hosts)
         assert (status, "done: " in text) == (0, True), text
@@ -219,8 +215,7 @@ def test_a_new_machine_gets_the_number_of_a_lost_one(
         replace = ("replace", lost, found.line(lost), *here)
         status, text = zkd(*replace)
         assert (status, "add --write FILE" in text) == (2, True), text
-        status, text = zkd(*replace, "--write", file)
-        assert (status, "still running" in text) == (1, True), text
+        assert_fails(zkd(*replace, "--write", file), "server_running", status=1)
         found.servers.pop(lost).kill()
         found.leader()
         for server in found.servers.values():

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ensemble import Ensemble, copy_data
+from tests.harness.errors import assert_fails
 from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.commands.members import members
@@ -82,5 +83,4 @@ def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: Ru
         with closing(testing.Server(only_srvr)) as copy:
             copy_data(member.data_dir, copy.data_dir)
             copy.start()
-            status, text = run_zkd("ensemble", "restart", copy.hosts, "--plan")
-            assert (status, "not a member" in text) == (2, True), text
+            assert_fails(run_zkd("ensemble", "restart", copy.hosts, "--plan"), "not_a_member")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from tests.harness.errors import assert_fails
 from tests.harness.servers import Server, connected
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, role
@@ -20,14 +21,12 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
             client.create("/kept", b"x")
         recover = ("ensemble", "recover", config)
         found.servers.pop(2).kill()
-        status, text = run_zkd(*recover, "--plan")
-        assert (status, "1, 3 are a majority" in text) == (1, True), text
+        assert_fails(run_zkd(*recover, "--plan"), "quorum_exists", "1, 3", status=1)
         found.servers.pop(3).kill()
         until(lambda: "Last transaction: 0x10000000" in four_letters(last.port, "srvr"))
         status, text = run_zkd("ensemble", config)
-        assert (status, "waiting" in text, "no quorum" in text) == (1, True, True), text
-        status, text = run_zkd(*recover, "--yes")
-        assert (status, "another zkd server" in text) == (2, True), text
+        assert (status, "waiting" in text, "0 of 3" in text) == (1, True, True), text
+        assert_fails(run_zkd(*recover, "--yes"), "directory_in_use")
         last.stop()
         before = config.read_text()
         other = tmp_path / "2" / "data"
@@ -35,11 +34,10 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         plan = json.loads(text)
         assert (status, plan["refused"], plan["running"]) == (0, [], []), text
         assert plan["held"][0]["time"] > 1.7e9
-        status, text = run_zkd(*recover)
-        assert (status, "confirmation is required" in text) == (2, True), text
+        assert_fails(run_zkd(*recover), "confirmation_required", "--yes")
         assert config.read_text() == before
         status, text = run_zkd(*recover, "--yes")
-        assert (status, "the only member" in text) == (0, True), text
+        assert (status, ".before-recovery" in text) == (0, True), text
         assert config.with_name("zoo.cfg.before-recovery").read_text() == before
         last.start()
         assert role(last.port) == "leader"

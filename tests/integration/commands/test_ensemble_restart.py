@@ -12,6 +12,7 @@ import pytest
 
 from tests.harness.commands import COMMAND, by, operator
 from tests.harness.ensemble import Ensemble, Writer, lines, member
+from tests.harness.errors import assert_error, assert_fails
 from tests.integration.conftest import RunZkd
 
 
@@ -63,7 +64,7 @@ def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: Run
         status, text = run_zkd(*restart, "--run", by(tmp_path), "--done", first)
         assert (status, order) == (2, [first])
         assert f"server {first}" in text
-        assert "is not serving: Connection refused" in text
+        assert_error(text, "ensemble_unhealthy", "Connection refused")
         ensemble.start(first)
         ensemble.all_serve()
         status, text = run_zkd(*restart, "--run", by(tmp_path), "--done", first, "--canary")
@@ -80,8 +81,8 @@ def test_ctrl_c_names_the_member_that_may_be_down() -> None:
         command += ["--run", "kill -INT $PPID; exec sleep 600 # {id}"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120)
     assert done.returncode == 130, done.stderr
-    assert re.search(rf"zkd: interrupted\n  server {first} \S+ may be down", done.stderr)
-    assert "to resume" in done.stderr
+    assert re.search(rf"zkd: .*\n  .*server {first} .*`zkd ensemble`", done.stderr)
+    assert "zkd ensemble restart " in done.stderr
 
 
 @pytest.mark.slow("repetitions")
@@ -99,7 +100,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         )
         assert (status, len(order)) == (1, 2), text
         assert order[0] == order[1]
-        assert re.search("rolled back .*serving again", text)
+        assert_error(text, "rolled_back")
         assert "--done" not in text
 
 
@@ -127,8 +128,11 @@ def test_a_new_server_of_edited_lists_may_lead_meanwhile(tmp_path: Path, run_zkd
 
 def test_a_command_that_restarts_nothing_is_noticed(run_zkd: RunZkd) -> None:
     with Ensemble(3) as ensemble:
-        status, text = run_zkd(
-            "ensemble", "restart", hosts_of(ensemble), "--run", "true {id}", "--wait", "0.5"
+        assert_fails(
+            run_zkd(
+                "ensemble", "restart", hosts_of(ensemble), "--run", "true {id}", "--wait", "0.5"
+            ),
+            "server_running",
+            "true ",
+            status=1,
         )
-        assert status == 1
-        assert re.search("not stop.*succeeded: true ", text)

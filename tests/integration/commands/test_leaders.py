@@ -169,7 +169,7 @@ def test_acls_hide_members(server, owner, run_zkd):
     assert named(api.get("/locks", path=master)["locks"]) == {master: (*whole[:2], [])}
     status, text = run_zkd("locks", master, server.hosts)
     assert (status, whole[1] in text, whole[2][0] in text) == (0, True, False)
-    assert all(term in text for term in ("candidates", "ACL hides /closed/hbase/backup-masters"))
+    assert all(term in text for term in ("--auth", "/closed/hbase/backup-masters"))
 
     owner.set_acls(master, ALICE_ONLY)
     assert master not in named(api.get("/locks")["locks"])

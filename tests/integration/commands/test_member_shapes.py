@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.config import load
@@ -144,5 +145,6 @@ def test_no_answer_breaks_its_reader(served: tuple[Path, int, int], topic: str) 
 def test_the_silence_says_what_is_wrong_and_new_fields_are_not() -> None:
     fine = {"callers": [], "applied": 1, "records": True, "of a later release": {}}
     replies = checked(Replies(1, {1: fine, 2: fine | {"callers": [[1]]}}), "authors", {})
-    text = "its answer is invalid: authors.callers[0] does not have 6 items"
+    text = replies.silent[2].text
+    assert_facts(text, "authors.callers[0]", 6)
     assert replies == Replies(1, {1: fine}, {2: Silence("error", text)})

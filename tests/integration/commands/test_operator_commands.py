@@ -11,6 +11,7 @@ import pytest
 from tests.harness import wire
 from tests.harness.data_files import preset
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import assert_fails
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.base.bus.queries import Statistics
@@ -148,9 +149,7 @@ def _is_closed(client: wire.Client) -> bool:
 
 def test_without_a_running_server_it_is_said(tmp_path: Path, run_zkd: RunZkd) -> None:
     for command in (("sessions",), ("shed", "--percent", "10")):
-        status, text = run_zkd(*command, "--data", tmp_path / "none")
-        assert status == 2
-        assert all(term in text for term in ("no server ", "this data directory"))
+        assert_fails(run_zkd(*command, "--data", tmp_path / "none"), "not_running")
 
 
 def test_a_counter_near_its_end_is_told_with_its_path_and_then_wraps(tmp_path: Path) -> None:
@@ -283,10 +282,6 @@ def test_a_server_is_found_by_its_address_or_its_configuration(
             assert run_zkd("status", target)[0] == 0
             assert run_zkd("status", "-s", target)[0] == 0
             assert run_zkd("shell", "-s", target, "ls", "/") == (0, "[zookeeper]\n")
-    status, text = run_zkd("sessions", server.hosts)
-    assert status == 2
-    assert "no zkd server" in text
+    assert_fails(run_zkd("sessions", server.hosts), "not_running")
     for command in ("sessions", "status"):
-        status, text = run_zkd(command, tmp_path / "none.cfg")
-        assert status == 2
-        assert "no such file" in text
+        assert_fails(run_zkd(command, tmp_path / "none.cfg"), "not_found")

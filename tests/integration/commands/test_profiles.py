@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.certificates import Authority
+from tests.harness.errors import assert_error
 from tests.harness.waiting import until
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
@@ -158,17 +159,19 @@ def test_a_certificate_for_another_host_is_refused(
     assert cli.main([*words, "--no-hostname-verification", *rest]) == 0
 
 
-@pytest.mark.parametrize(("days", "why"), [(-25, "it has expired"), (2, "not yet valid")])
+@pytest.mark.parametrize("days", [-25, 2])
 def test_a_refused_client_certificate_is_not_blamed_on_the_server(
-    closed: Closed, capsys: Capture, days: int, why: str
+    closed: Closed, capsys: Capture, days: int
 ) -> None:
     ca = copy.copy(closed.ca)
     ca.now += datetime.timedelta(days=days)
     words = ["--profile", closed.profile, "--cert", str(ca.issue("dated"))]
     assert cli.main(["shell", *words, "ls", "/"]) == 1
-    told = " ".join(capsys.readouterr().err.split())
-    assert re.search("rejected .*client's certificate", told)
-    assert why in told
+    told = capsys.readouterr().err
+    assert cli.main(["status", *words, "--json"]) == 1
+    (server,) = json.loads(capsys.readouterr().out)["servers"]
+    assert (server["code"], server["error"] in told) == ("certificate_rejected", True)
+    assert ("zkd tls renew" in told) == (days < 0)
 
 
 def test_a_profile_switches_the_check_off(closed: Closed) -> None:
@@ -182,12 +185,12 @@ def test_a_shell_without_tls_does_not_wait(closed: Closed, capsys: Capture) -> N
     began = time.monotonic()
     assert cli.main(["shell", "-s", f"localhost:{closed.port}", "-t", "120", "ls", "/"]) == 1
     assert time.monotonic() - began < 60
-    assert "uses TLS" in capsys.readouterr().err
+    assert "--ca" in capsys.readouterr().err
 
 
 def test_a_wrong_password_ends_the_benchmark(closed: Closed, capsys: Capture) -> None:
     assert cli.main(["bench", "--profile", closed.profile, "-a", "sasl:ann:wrong", *BRIEFLY]) == 2
-    assert "authentication failed" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "auth_failed")
 
 
 def test_the_benchmark_measures_no_refusals(closed: Closed, capsys: Capture) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.harness.commands import zkd_process
@@ -20,4 +22,4 @@ def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
         (member.data_dir / MARK_NAME).unlink()
         dumped = zkd_process("snapshot", "dump", member.data_dir)
         assert "acknowledged" not in dumped.stdout
-        assert "are missing" in dumped.stderr
+        assert re.search(r"zkd: .*0x[0-9a-f]+", dumped.stderr), "the last zxid that is shown"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import socket
 from collections.abc import Iterator
@@ -45,7 +46,7 @@ def test_a_command_that_hangs_is_terminated_with_its_children(tmp_path: Path) ->
 
 def test_a_failure_shows_the_end_of_the_output() -> None:
     head, *lines = failure_of("seq 100000; echo bad >&2; exit 3", 60).splitlines()
-    assert "exit status 3" in head
+    assert re.search(r"(?<!exit )\b3\b", head)
     assert lines[-2:] == ["  100000", "  bad"]
     assert len(lines) == 10
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
+from tests.harness.errors import assert_facts
 from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.integration.commands.shells import Run, Target, connected
@@ -156,7 +158,7 @@ def test_a_listing_goes_on_behind_what_may_not_be_read(run: Run, root: str) -> N
     status, out, err = run("ls", "-R", root)
     assert status == 1
     assert out.split() == [root, *(f"{root}/{name}" for name in ("a", "secret", "z", "z/below"))]
-    assert err.endswith(f"the children of {root}/secret\n")
+    assert re.findall(r"/\S+", err) == [f"{root}/secret"]
     listed = json.loads(run("ls", "-R", root, options=("--json",))[1])
     assert (len(listed["paths"]), listed["not_readable"]) == (5, [f"{root}/secret"])
     assert run("setAcl", f"{root}/secret", "world:anyone:cdrwa", options=auth)[0] == 0
@@ -173,8 +175,9 @@ def test_a_person_is_asked_before_many_znodes_are_deleted(
         for path in (f"{root}/many", f"{root}/many/a", f"{root}/many/b"):
             assert shell.command(["create", path]) == 0
         assert shell.command(["deleteall", f"{root}/many"]) == 1
-        assert capsys.readouterr().err.endswith("nothing was deleted\n")
-        assert person.asked == [f"{root}/many has 2 znodes below it. Delete them all?"]
+        assert capsys.readouterr().err
+        (question,) = person.asked
+        assert_facts(question.replace(f"{root}/many", "PATH"), "PATH", 2)
         assert shell.command(["deleteall", f"{root}/many/a"]) == 0
         assert len(person.asked) == 1
         shell.person = None

@@ -19,6 +19,7 @@ from prompt_toolkit.document import Document
 from tests.harness import apache
 from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
+from tests.harness.errors import assert_error, assert_facts
 from tests.harness.servers import free_port
 from tests.integration.commands.shells import WITHIN_S, Target
 from tests.integration.commands.shells import root as root
@@ -221,7 +222,8 @@ def test_a_server_that_is_not_there_is_status_1(
     """Also if asked as one asks zkCli."""
     hosts = f"127.0.0.1:{free_port()}"
     assert cli.main(["shell", *options, hosts, "ls", "/"]) == 1
-    assert capsys.readouterr().err == f"no connection to {hosts} within 0.5 s: Connection refused\n"
+    (line,) = capsys.readouterr().err.splitlines()
+    assert_facts(line, hosts, "0.5 s", "Connection refused")
 
 
 def test_a_wait_for_a_server_is_not_silent(
@@ -231,8 +233,8 @@ def test_a_wait_for_a_server_is_not_silent(
     hosts = f"127.0.0.1:{free_port()}"
     assert cli.main(["shell", "-s", hosts, "-t", "2.5", "ls", "/"]) == 1
     first, last = capsys.readouterr().err.splitlines()
-    assert first == f"waiting for {hosts}: Connection refused"
-    assert last.startswith("no connection to")
+    assert_facts(first, hosts, "Connection refused")
+    assert_facts(last, hosts, " s")
 
 
 def test_a_server_that_lets_nobody_in_is_told_apart_from_none(
@@ -250,7 +252,7 @@ def test_a_server_that_lets_nobody_in_is_told_apart_from_none(
         hosts = f"127.0.0.1:{listener.getsockname()[1]}"
         assert cli.main(["shell", "-s", hosts, "-t", "0.5", "ls", "/"]) == 1
         listener.shutdown(socket.SHUT_RDWR)
-    assert "requires TLS" in capsys.readouterr().err
+    assert "TLS" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("hosts", ["", "127.0.0.1:port"])
@@ -259,4 +261,4 @@ def test_addresses_that_are_none_are_an_error_of_the_command_line(
 ) -> None:
     for command in (["ls", "/"], []):
         assert cli.main(["shell", "-s", hosts, *command]) == 2
-        assert "to fix it: specify HOST:PORT" in capsys.readouterr().err
+        assert_error(capsys.readouterr().err, "invalid_address" if hosts else "usage", "HOST:PORT")

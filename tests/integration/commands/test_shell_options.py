@@ -59,11 +59,11 @@ def test_wrong_uses_change_nothing(run: Run, root: str, tmp_path: Path) -> None:
     for words, message in [
         (("set", root, "--file", str(tmp_path / "none")), "No such file or directory"),
         (("set", root, "--file", str(tmp_path)), "Is a directory"),
-        (("set", root, "data", "--file", __file__), "either the data or --file"),
-        (("create", f"{root}/a", "data", "--file", __file__), "either the data or --file"),
-        (("set", root, "-b", "--file", __file__), "-b cannot be combined"),
+        (("set", root, "data", "--file", __file__), "--file"),
+        (("create", f"{root}/a", "data", "--file", __file__), "--file"),
+        (("set", root, "-b", "--file", __file__), "base64 -d"),
         (("set", "--file", __file__), "set path data"),
-        (("ls", "-R", "--follow", root), "--follow cannot be combined"),
+        (("ls", "-R", "--follow", root), "addWatch"),
     ]:
         status, _, error = run(*words)
         assert (status, message in error) == (1, True), error
@@ -130,7 +130,7 @@ def test_data_is_followed_through_a_lost_connection_and_an_expired_session(
             return " ".join(line for line in printed() if line.startswith("v"))
 
         until(lambda: values() == "v1")
-        assert any("--file - " in one and "command line" in one for one in printed())
+        assert any("--file - " in one and "`zkd shell`" in one for one in printed())
         link.disconnect()
         until(lambda: "reconnected" in printed())
         client.set(root, b"v2")

@@ -6,6 +6,7 @@ import csv
 import io
 import json
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from kazoo.security import make_digest_acl
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import assert_fails
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.storage.treefile.reader import TreeReader
@@ -238,31 +240,30 @@ def test_data_in_each_form_of_output(scene: Scene, select: Select, run_zkd: RunZ
 
 
 @pytest.mark.parametrize(
-    ("query", "said"),
+    ("query", "code", "fact"),
     [
-        ("DELETE FROM znodes", "is read-only"),
-        ("CREATE TEMP TABLE t(a)", "is read-only"),
-        ("ATTACH '{file}' AS other", "is read-only"),
-        ("VACUUM INTO '{file}'", "is read-only"),
-        ("PRAGMA query_only = 0", "is read-only"),
-        ("SELECT load_extension('{file}')", "is read-only"),
-        ("SELECT 1; SELECT 2", "2 statements"),
-        ("/* nothing */", "0 statements"),
-        ("SELECT owner FROM znodes", "no such column: owner"),
-        ("SELECT ?", "binding"),
-        ("SELECT CAST(data AS TEXT) FROM znodes WHERE path = '/bytes'", "not valid UTF-8"),
-        ("SELECT length(randomblob(100000000))", "64 MiB per value"),
-        ("SELECT " + ", ".join(["randomblob(60000000)"] * 5), "256 MiB in total"),
-        ("WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n", "--timeout"),
+        ("DELETE FROM znodes", "read_only", "SELECT"),
+        ("CREATE TEMP TABLE t(a)", "read_only", "SELECT"),
+        ("ATTACH '{file}' AS other", "read_only", "SELECT"),
+        ("VACUUM INTO '{file}'", "read_only", "SELECT"),
+        ("PRAGMA query_only = 0", "read_only", "SELECT"),
+        ("SELECT load_extension('{file}')", "read_only", "SELECT"),
+        ("SELECT 1; SELECT 2", "invalid_query", 2),
+        ("/* nothing */", "invalid_query", 0),
+        ("SELECT owner FROM znodes", "invalid_query", "no such column: owner"),
+        ("SELECT ?", "invalid_query", "binding"),
+        ("SELECT CAST(data AS TEXT) FROM znodes WHERE path = '/bytes'", "wrong_encoding", "hex("),
+        ("SELECT length(randomblob(100000000))", "too_large", "64 MiB"),
+        ("SELECT " + ", ".join(["randomblob(60000000)"] * 5), "too_large", "256 MiB"),
+        ("WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n", "timeout", 200),
     ],
 )
 def test_what_is_refused(
-    scene: Scene, run_zkd: RunZkd, tmp_path: Path, query: str, said: str
+    scene: Scene, run_zkd: RunZkd, tmp_path: Path, query: str, code: str, fact: object
 ) -> None:
-    timeout = "--timeout=0.2" if said == "--timeout" else "--timeout=0"
+    timeout = "--timeout=0.2" if code == "timeout" else "--timeout=0"
     text = query.format(file=tmp_path / "made")
-    status, printed = run_zkd("sql", timeout, scene.server.data_dir, text)
-    assert (status, said in printed) == (2, True), printed
+    assert_fails(run_zkd("sql", timeout, scene.server.data_dir, text), code, fact)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -303,7 +304,7 @@ def test_the_output_has_a_limit_of_memory(scene: Scene) -> None:
     query = "SELECT " + ", ".join(["zeroblob(60000000)"] * 3)
     command = [*COMMAND, "--json", scene.server.data_dir, query]
     done = subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=False)
-    assert (done.returncode, b"1024 MiB including the output" in done.stderr) == (2, True)
+    assert_fails((done.returncode, done.stderr.decode()), "too_large", "1024 MiB")
 
 
 def test_csv_has_no_formulas(scene: Scene, run_zkd: RunZkd) -> None:
@@ -323,15 +324,15 @@ def test_csv_has_no_formulas(scene: Scene, run_zkd: RunZkd) -> None:
 @pytest.mark.parametrize(
     ("source", "said"),
     [
-        ("znodes WHERE mtime < datetime('now', '-30 days')", "use modified"),
-        ("znodes WHERE czxid > '0x1'", "without quotes"),
+        ("znodes WHERE mtime < datetime('now', '-30 days')", "modified"),
+        ("znodes WHERE czxid > '0x1'", "'0x1'"),
         ("history WHERE cause = 'TTL'", "container or TTL"),
-        ("znodes WHERE modified > 1700000000000", "use mtime"),
-        ("znodes WHERE data = 'set'", "use the column text"),
-        ("znodes WHERE kind != 'Ephemeral'", "its values are persistent"),
+        ("znodes WHERE modified > 1700000000000", "mtime"),
+        ("znodes WHERE data = 'set'", "text"),
+        ("znodes WHERE kind != 'Ephemeral'", "persistent, ephemeral"),
         ("history WHERE op = 'setdata'", "setData"),
         ("history WHERE op IN ('create', 'setdata')", "setData"),
-        ("history WHERE zxid IN ('0x1', '0x2')", "without quotes"),
+        ("history WHERE zxid IN ('0x1', '0x2')", "'0x1'"),
         ("znodes WHERE size > '2' AND modified > datetime('now') AND czxid > 0x1", None),
         ("history WHERE op = 'setdata' COLLATE NOCASE AND time > 2020", None),
         (
@@ -368,8 +369,7 @@ def test_the_server_is_named_as_for_other_commands(scene: Scene, run_zkd: RunZkd
     query, data = "SELECT depth FROM znodes WHERE path = '/'", scene.server.data_dir
     for named in (["--data", data], ["-s", data], [scene.server.hosts]):
         assert run_zkd("sql", *named, "-t", "1m", query) == (0, "depth\n0\n"), named
-    status, printed = run_zkd("sql", "--data", data, data, query)
-    assert (status, "only once" in printed) == (2, True), printed
+    assert_fails(run_zkd("sql", "--data", data, data, query), "usage", "SERVER", "--data")
 
 
 def test_the_query_comes_from_standard_input(scene: Scene, run_zkd: RunZkd) -> None:
@@ -396,5 +396,5 @@ def test_a_member_shows_what_it_has_acknowledged_and_stays_untouched(run_zkd: Ru
         status, printed = run_zkd("sql", folder, query)
         assert status == 0
         assert printed.startswith("path  op\n/a    create\nzkd: ")
-        assert "is stopped" in printed
+        assert re.search(r"zkd: .*0x[0-9a-f]+", printed), "the last zxid that is shown"
         assert files(folder) == before

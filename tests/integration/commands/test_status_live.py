@@ -9,6 +9,7 @@ import pytest
 
 from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
+from tests.harness.errors import assert_error
 from tests.harness.secured import tls_server
 from tests.harness.servers import free_port
 from tests.harness.words import again
@@ -67,4 +68,4 @@ def test_a_server_that_speaks_tls_alone_is_asked_by_tls(
         assert cli.main(["status", "-s", one.hosts, "-t", "0.5"]) == 1
         assert "specify --profile, or --ca" in " ".join(capsys.readouterr().out.split())
         assert cli.main(["status", "-s", one.hosts, "--ca", str(tmp_path / "none")]) == 2
-        assert "TLS cannot" in capsys.readouterr().err
+        assert_error(capsys.readouterr().err, "invalid_store")

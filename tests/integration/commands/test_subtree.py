@@ -12,6 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
+from tests.harness.errors import assert_error, assert_fails
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
@@ -156,10 +157,10 @@ def test_a_file_that_cannot_be_written_whole_changes_nothing(
         assert (status, client.exists("/new")) == (2, None)
         return printed
 
-    assert "is truncated" in refused(*lines[:-1])
+    assert_error(refused(*lines[:-1]), "truncated")
     assert "line 3: " not in refused(*lines[:2], lines[3], *lines[4:])
-    assert "appears twice" in refused(*lines[:3], lines[2], *lines[3:])
-    assert re.search("parent .*not exist", refused(*lines, options=("--to", "/new/one")))
+    assert_error(refused(*lines[:3], lines[2], *lines[3:]), "duplicate_path")
+    assert_error(refused(*lines, options=("--to", "/new/one")), "no_node", "/new")
     large = json.dumps(json.loads(lines[2]) | {"data": "x" * 1_048_600})
     assert "line 3" in refused(*lines[:2], large, *lines[3:])
 
@@ -188,21 +189,21 @@ def test_what_may_not_be_read_is_named(
     assert status == 1
     *_, trailer, warning = printed.splitlines()
     assert trailer == '{"znodes": 7, "left_out": 1, "counters": {"": 5}}'
-    assert warning.endswith("read permission: /app/closed")
+    assert re.findall(r"/\S+", warning) == ["/app/closed"]
     file = tmp_path / "app.jsonl"
     file.write_text(printed.rpartition("omitted")[0])
     arguments = ("subtree", "import", file, "-s", server.hosts, "--auth", "digest:u:p")
     assert run_zkd(*arguments)[0] == 0
-    status, printed = run_zkd(*arguments, "--delete", "--yes")
-    assert (status, "could not read" in printed) == (2, True)
+    assert_fails(run_zkd(*arguments, "--delete", "--yes"), "export_incomplete", "--delete-others")
     assert client.exists("/app/closed")
     login = ("--auth", "digest:u:p")
     status, printed = run_zkd("subtree", "export", "/app", "-s", server.hosts, *login)
     assert (status, printed.splitlines()[-1]) == (0, '{"znodes": 8, "counters": {}}')
     assert run_zkd("subtree", "export", "/nothing", server.hosts)[0] == 2
     missing = tmp_path / "no" / "file"
-    status, printed = run_zkd("subtree", "export", "/app", server.hosts, "--output", missing)
-    assert (status, "no such directory" in printed) == (2, True)
+    assert_fails(
+        run_zkd("subtree", "export", "/app", server.hosts, "--output", missing), "not_found"
+    )
 
 
 def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:
@@ -210,10 +211,12 @@ def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:
     client.delete("/app/closed")
     assert run_zkd("cp", "/app/text", "/text", server.hosts)[0] == 0
     assert client.get("/text")[0] == "zwölf\n".encode()
-    assert "has children" in run_zkd("cp", "/app", "/new", server.hosts)[1]
-    assert "inside the source" in run_zkd("cp", "-r", "/app", "/app/deep/new", server.hosts)[1]
-    assert "inside the source" in run_zkd("cp", "-r", "/app", "/app", server.hosts)[1]
-    assert "already exists" in run_zkd("cp", "-r", "/app", "/text", server.hosts)[1]
+    assert_error(run_zkd("cp", "/app", "/new", server.hosts)[1], "not_empty", "-R")
+    assert_error(
+        run_zkd("cp", "-r", "/app", "/app/deep/new", server.hosts)[1], "destination_in_source"
+    )
+    assert_error(run_zkd("cp", "-r", "/app", "/app", server.hosts)[1], "destination_in_source")
+    assert_error(run_zkd("cp", "-r", "/app", "/text", server.hosts)[1], "node_exists", "/text")
     assert run_zkd("cp", "-r", "/app", "/application", server.hosts) == (
         0,
         "7 created, 0 changed, 0 deleted, 0 unchanged\n",

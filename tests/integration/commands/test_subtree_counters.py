@@ -13,6 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from tests.harness.admin import ON, Api, port_of
+from tests.harness.errors import assert_fails
 from tests.integration.conftest import RunZkd
 from zkd.ops.client.subtree import counters, exporting, importing, lines
 from zkd.ops.client.target import Target
@@ -86,7 +87,7 @@ def test_names_bound_the_counters_of_an_earlier_export(
     *kept, last = file.read_text().splitlines()
     file.write_text("\n".join([*kept, json.dumps({"znodes": json.loads(last)["znodes"]})]))
     status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/old")
-    assert (status, "no sequence counters" in text) == (0, True)
+    assert (status, "counters" in text) == (0, True)
     assert next_numbers(client, "/old") == [30, 0, 1]
 
 
@@ -153,8 +154,11 @@ def test_malformed_counters_are_refused(
     file = exported(run_zkd, running.hosts, "/table/blocks", tmp_path / "blocks")
     kept = file.read_text().splitlines()[:-1]
     file.write_text("\n".join([*kept, json.dumps({"znodes": 1, "counters": stated})]))
-    status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/malformed")
-    assert (status, "counters must" in text) == (2, True)
+    assert_fails(
+        run_zkd("subtree", "import", file, running.hosts, "--into", "/malformed"),
+        "invalid_line",
+        "counters",
+    )
     assert client.exists("/malformed") is None
 
 
@@ -216,6 +220,6 @@ def test_a_counter_that_an_acl_protects_is_named(
         ("/acls-2", ("subtree", "import", file, running.hosts, "--into", "/acls-2")),
     ):
         status, text = run_zkd(*command)
-        assert (status, f"{top}/closed were not" in text) == (1, True), text
+        assert (status, f"{top}/closed" in text) == (1, True), text
         assert client.get_children(f"{top}/closed") == []
         assert client.create(f"{top}/open/", sequence=True).endswith("1")

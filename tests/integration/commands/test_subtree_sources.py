@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from kazoo.security import make_acl
 
+from tests.harness.errors import assert_fails
 from tests.harness.servers import Server, connected
 from tests.harness.trees import furnish
 from tests.integration.conftest import RunZkd
@@ -36,7 +37,7 @@ def test_containers_and_ttls_are_carried_from_files(
     again = run_zkd("subtree", "export", "/copy", server.data_dir)[1]
     assert again.splitlines()[1:] == lines
     status, printed = run_zkd("subtree", "export", "/none", "--from", server.config)
-    assert (status, "no such znode" in printed.splitlines()[0]) == (2, True)
+    assert_fails((status, printed), "no_node", "/none")
     with zkd_server() as without_ttls:
         status, printed = run_zkd("subtree", "import", file, without_ttls.hosts, *LOGIN)
     assert (status, "extendedTypesEnabled=true" in printed) == (2, True)

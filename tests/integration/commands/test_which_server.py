@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -13,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.harness.ensemble import Ensemble
-from zkd.base.errors import OperatorError
+from tests.harness.errors import assert_error, assert_facts, assert_fails, raises
+from zkd.cli import doctor
 from zkd.config import holder
 from zkd.ops.client.profile import read_profile
 from zkd.ops.client.target import Target
@@ -87,30 +87,25 @@ def test_files_are_not_removed_by_an_address(server, config, run_zkd) -> None:
     profile = config.with_name("operator")
     profile.write_text(f"servers={server.hosts}")
     for name in ([server.hosts], ["--profile", profile]):
-        status, text = run_zkd("purge", *name)
-        assert status == 2
-        assert "by its address" in text
+        assert_fails(run_zkd("purge", *name), "config_required", "CONFIG")
 
 
 def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_path) -> None:
     copy = shutil.copytree(server.data_dir, tmp_path / "copy")
     for command in ("status", "sessions"):
-        status, text = run_zkd(command, copy)
-        assert status == 2
-        assert all(term in text for term in ("no server ", "this data directory"))
+        assert_fails(run_zkd(command, copy), "not_running")
 
 
 def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> None:
-    status, text = run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem")
-    assert status == 2
-    assert re.search("no such .*port", text)
+    assert_fails(run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem"), "no_client_port")
 
 
 def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkeypatch) -> None:
     monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     for words in (["status", server.data_dir], ["show", "/here", server.hosts]):
         status, text = run_zkd(*words)
-        assert (status, "server's CONFIG" in text) == (2, True)
+        assert status == 2, text
+        assert_facts(text, "CONFIG")
 
 
 def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
@@ -119,12 +114,12 @@ def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
 
 
 def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
-    assert "not a member" in run_zkd("leader", "move", 1, server.hosts)[1]
+    assert_error(run_zkd("leader", "move", 1, server.hosts)[1], "not_a_member")
     with Ensemble() as ensemble:
         leader = ensemble.leader()
         member = ensemble.servers[leader]
-        assert "choose one of 1, 2, 3" in run_zkd("leader", "move", 9, member.hosts)[1]
-        assert "only one server" in run_zkd("doctor", member.hosts)[1]
+        assert_error(run_zkd("leader", "move", 9, member.hosts)[1], "no_such_member", "1, 2, 3")
+        assert doctor._ALONE in run_zkd("doctor", member.hosts)[1]
         to = leader % 3 + 1
         status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
         assert (status, json.loads(text)["leader"]) == (0, to)
@@ -134,8 +129,7 @@ def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
 def test_old_files_are_not_removed_with_the_default_retention(server, run_zkd, tmp_path) -> None:
     """An address does not tell which snapshots and backups the server's CONFIG keeps."""
     for words in (["snapshot", "--scheduled"], ["backup", "--to", tmp_path / "backup"]):
-        status, text = run_zkd(*words, server.hosts)
-        assert (status, "by its address" in text) == (2, True), text
+        assert_fails(run_zkd(*words, server.hosts), "config_required", "CONFIG")
 
 
 def test_a_profile_may_list_the_server_in_the_current_directory(
@@ -172,7 +166,7 @@ def test_a_data_directory_does_not_lead_to_the_port_of_another_server(server, mo
     with Server() as other:
         stated = holder.whereabouts(Target(data=other.data_dir).sockets)
         monkeypatch.setattr(holder, "whereabouts", lambda sockets: stated)
-        with pytest.raises(OperatorError, match="not the address"):
+        with raises("other_server"):
             _ = Target(data=server.data_dir).hosts
 
 
@@ -200,15 +194,15 @@ def test_a_backup_is_read_beside_a_server_of_an_earlier_release(
         status, text = run_zkd("backup", command, "--to", "backup")
         assert status == 0, text
     status, text = run_zkd("history", "/here")
-    assert (status, "0.5.0 and earlier" in text) == (2, True), text
+    assert status == 2, text
+    assert_facts(text, "0.5.0")
 
 
 def test_a_profile_with_several_local_servers_needs_a_choice(server, run_zkd, tmp_path) -> None:
     with Server() as other:
         (tmp_path / "operator").write_text(f"servers={server.hosts},{other.hosts}")
         for words in (["sessions"], ["history", "/here"]):
-            status, text = run_zkd(*words, "--profile", tmp_path / "operator")
-            assert (status, "several servers" in text) == (2, True), text
+            assert_fails(run_zkd(*words, "--profile", tmp_path / "operator"), "server_ambiguous")
 
 
 def test_doctor_takes_a_name_without_punctuation(server, run_zkd, tmp_path, monkeypatch) -> None:
@@ -221,16 +215,15 @@ def test_doctor_takes_a_name_without_punctuation(server, run_zkd, tmp_path, monk
 
 
 def test_doctor_says_that_one_tree_is_no_comparison(server, run_zkd) -> None:
-    assert "only one server" in run_zkd("doctor", "digest", server.hosts)[1]
-    assert "only one server" not in run_zkd("doctor", server.hosts)[1]
+    assert doctor._ALONE in run_zkd("doctor", "digest", server.hosts)[1]
+    assert doctor._ALONE not in run_zkd("doctor", server.hosts)[1]
 
 
 def test_a_restore_without_a_source_takes_an_address(server, run_zkd) -> None:
     status, text = run_zkd("restore", server.hosts, "--at", "now", "--path", "/here", "--plan")
-    assert (status, "plan to restore" in text) == (0, True), text
+    assert (status, "0 created" in text) == (0, True), text
 
 
 def test_a_server_in_the_place_of_the_path_is_explained(server, run_zkd) -> None:
     for words in (["du"], ["diff", "1m", "now"], ["history"]):
-        status, text = run_zkd(*words, server.hosts)
-        assert (status, "SERVER after PATH" in text) == (2, True), text
+        assert_fails(run_zkd(*words, server.hosts), "usage", "SERVER", "PATH", "-s")

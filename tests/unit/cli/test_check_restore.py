@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import re
 from pathlib import Path
 
 import pytest
 
 from tests.harness.data_files import take
+from tests.harness.errors import assert_fails
 from zkd import cli
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
@@ -52,23 +52,20 @@ def test_fresh_files_are_sound(data: Path, capsys: pytest.CaptureFixture[str]) -
 def test_a_configuration_names_the_files(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     config = data.with_name("zoo.cfg")
     config.write_text(f"clientPort=2181\ndataDir={data}\n")
-    assert run(capsys, "check", config) == (0, f"{data}: no problems found\n")
-    assert run(capsys, "check", data) == (0, f"{data}: no problems found\n")
-    status, text = run(capsys, "check", config, "--data", data)
-    assert status == 2
-    assert "not both" in text
+    status, text = run(capsys, "check", config)
+    assert (status, text.startswith(f"{data}: "), text.count("\n")) == (0, True, 1)
+    assert run(capsys, "check", data) == (status, text)
+    assert_fails(run(capsys, "check", config, "--data", data), "usage", "SERVER", "--data")
 
 
 @pytest.mark.parametrize("command", ["check", "check --accept-log-end"])
 def test_where_there_is_nothing_nothing_is_made(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    status, text = run(capsys, *command.split(), "--data", tmp_path / "none")
-    assert status == 2
-    assert "no such directory" in text
-    status, text = run(capsys, *command.split(), "--data", tmp_path)
-    assert status == 2
-    assert re.search(r"transactions\.db .*not exist", text)
+    assert_fails(run(capsys, *command.split(), "--data", tmp_path / "none"), "directory_missing")
+    assert_fails(
+        run(capsys, *command.split(), "--data", tmp_path), "log_missing", "transactions.db"
+    )
     assert list(tmp_path.iterdir()) == []
 
 
@@ -94,8 +91,7 @@ def test_what_is_no_snapshot_is_refused_and_nothing_is_touched(
     before = sorted(path.name for path in data.iterdir())
     for way in ("--replace", "--keep-log"):
         status, text = run(capsys, "restore", no_snapshot, "--data", data, way)
-        assert status == 2
-        assert re.search(r"not a snapshot.* text .*'nothing of", text)
+        assert_fails((status, text), "no_snapshot", "'nothing of")
         assert f"where: {no_snapshot}\n" in text
     assert run(capsys, "restore", tmp_path / "none", "--data", data, "--replace")[0] == 2
     assert run(capsys, "restore", no_snapshot, "--data", data, "--replace", "--keep-log")[0] == 2
@@ -111,9 +107,11 @@ def test_a_folder_in_place_of_a_snapshot_is_told_its_newest(
     old.mkdir(parents=True)
     for name in ("snapshot.9", "snapshot.10"):
         (old / name).touch()
-    status, text = run(capsys, "restore", old.parent / named, "--data", tmp_path / "data")
-    assert status == 2
-    assert f"specify the file: {old / 'snapshot.10'}\n" in text
+    assert_fails(
+        run(capsys, "restore", old.parent / named, "--data", tmp_path / "data"),
+        "no_snapshot",
+        f"{old / 'snapshot.10'}\n",
+    )
 
 
 def test_apache_zookeepers_folder_is_left_alone(
@@ -122,9 +120,7 @@ def test_apache_zookeepers_folder_is_left_alone(
     old = tmp_path / "apache" / "version-2"
     old.mkdir(parents=True)
     (old / "snapshot.0").write_bytes(b"ZKSN")
-    status, text = run(capsys, "restore", snapshot, "--data", old.parent, "--replace")
-    assert status == 2
-    assert "Apache ZooKeeper" in text
+    assert_fails(run(capsys, "restore", snapshot, "--data", old.parent, "--replace"), "apache_data")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import zkd
+from tests.harness.errors import assert_facts, raises
 from zkd import cli
 from zkd.base import installation
 from zkd.base.errors import OperatorError
@@ -29,28 +30,53 @@ def test_serve_reads_its_command_line() -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "what"),
+    ("arguments", "fact"),
     [
-        (["a", "b"], "more than one configuration file"),
-        (["--set"], "--set requires KEY=VALUE"),
-        (["--set", "novalue"], "--set requires KEY=VALUE"),
-        (["--set", "=1"], "--set requires KEY=VALUE"),
-        (["--unknown"], "unknown option"),
+        (["one.cfg", "two.cfg"], "two.cfg"),
+        (["--set"], "KEY=VALUE"),
+        (["--set", "novalue"], "'novalue'"),
+        (["--set", "=1"], "'=1'"),
+        (["--unknown"], "--unknown"),
     ],
 )
-def test_serve_refuses_a_wrong_command_line(arguments: list[str], what: str) -> None:
-    with pytest.raises(OperatorError) as refused:
+def test_serve_refuses_a_wrong_command_line(arguments: list[str], fact: str) -> None:
+    with raises("usage", fact):
         parse(arguments)
-    assert refused.value.what == what
 
 
-def test_an_operators_error_is_three_lines_and_status_2(
+def test_an_operators_error_is_four_lines_and_status_2(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert cli.main(["serve", "--unknown"]) == 2
-    assert capsys.readouterr().err == (
-        "zkd: unknown option\n  where: --unknown\n  to fix it: see zkd serve --help\n"
-    )
+    form = r"zkd: .+\n  where: --unknown\n  to fix it: .*zkd serve --help.*\n  code: usage\n"
+    assert re.fullmatch(form, capsys.readouterr().err)
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "code"),
+    [
+        ("check --json --data none", 2, "directory_missing"),
+        ("log dump --json --no-such-option", 2, "usage"),
+        ("shell --json help no-such-command", 127, "usage"),
+    ],
+)
+def test_with_json_an_error_is_the_last_line_of_standard_error(
+    words: str, status: int, code: str, tmp_path, monkeypatch, capsys
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert cli.main(words.split()) == status
+    out, err = capsys.readouterr()
+    *text, last = err.splitlines()
+    error = json.loads(last)["error"]
+    assert (out, error["code"]) == ("", code)
+    assert error["what"] in "\n".join(text)
+    assert error.keys() >= {"where", "mend"}
+
+
+def test_without_json_an_error_is_only_text(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert cli.main(["check", "--", "--json"]) == 2
+    assert "{" not in capsys.readouterr().err
 
 
 def test_another_users_files_are_no_traceback(
@@ -97,10 +123,10 @@ def test_the_version_shows_why_zkd_is_not_compiled(
     monkeypatch.setattr(installation, "plain", lambda: plain)
     assert cli.main(["version"]) == 0
     first, why, mend, manual = capsys.readouterr().out.splitlines()
-    assert (Path(manual.partition(" is in ")[2]) / "backup.md").is_file()
+    assert (Path(re.findall(r" (/\S+)", manual)[-1]) / "backup.md").is_file()
     assert re.match(rf"zkd {zkd.__version__}\b.* ZooKeeper \d", first)
     assert why.endswith(": there was no C compiler")
-    assert mend == "to compile it: pip install it"
+    assert mend.endswith(": pip install it")
     assert cli.main(["version", "--json"]) == 0
     found = json.loads(capsys.readouterr().out)
     assert found["compiled"] is False
@@ -141,11 +167,13 @@ def test_names_in_an_error_do_not_reach_the_terminal() -> None:
 
 def test_each_fault_of_a_configuration_has_a_line() -> None:
     faults = [Finding(Level.ERROR, "", what, "zoo.cfg:1") for what in ("one", "two\nzkd: fine")]
-    assert cli.explain(ConfigError(faults, "zoo.cfg")).splitlines() == [
-        "zkd: 2 problems in the configuration:",
+    first, *rest = cli.explain(ConfigError(faults, "zoo.cfg")).splitlines()
+    assert_facts(first, "zkd: ", 2)
+    assert rest == [
         "  zoo.cfg:1: one",
         "  zoo.cfg:1: two\\nzkd: fine",
         "  where: zoo.cfg",
+        "  code: invalid_config",
     ]
 
 

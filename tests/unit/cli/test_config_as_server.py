@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import re
 
 import pytest
 
+from tests.harness.errors import assert_error
 from zkd import cli
 
 CHECKS = ["config check", "tls check", "plugins"]
@@ -31,14 +31,14 @@ def test_config_check_defaults_to_the_service(service, capsys):
 @pytest.mark.parametrize("command", RENEWALS)
 def test_an_ensemble_is_not_renewed_by_default(service, capsys, command):
     assert cli.main(command.split()) == 2
-    assert "no default server" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "usage", "CONFIG")
 
 
 @pytest.mark.parametrize("server", [".", "127.0.0.1:1"])
 @pytest.mark.parametrize("command", CHECKS + RENEWALS)
 def test_a_directory_or_an_address_is_no_config(service, capsys, command, server):
     assert cli.main([*command.split(), server]) == 2
-    assert re.search(r"requires .*configuration file", capsys.readouterr().err)
+    assert_error(capsys.readouterr().err, "config_required")
 
 
 def test_the_plugins_fit_80_columns(monkeypatch, capsys):

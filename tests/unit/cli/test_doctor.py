@@ -5,10 +5,9 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 from click.testing import CliRunner
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.cli.doctor import doctor
 from zkd.ops.client.access import Access
 from zkd.ops.diagnosis.tree_checks import Digests, newest_common, servers_of
@@ -32,7 +31,7 @@ def test_one_server_is_not_compared_with_itself(tmp_path: Path) -> None:
         "server.1=127.0.0.1:2881:3881\nserver.2=127.0.0.1:2882:3882\nserver.3=127.0.0.1:2883:3883\n"
     )
     (tmp_path / "myid").write_text("1\n")
-    with pytest.raises(OperatorError, match="client ports"):
+    with raises("client_ports_unknown"):
         servers_of(Access(given=str(path)))
 
 
@@ -53,4 +52,4 @@ def test_trees_are_compared_at_the_last_zxid_that_all_know() -> None:
 def test_who_does_not_answer_makes_it_unsaid() -> None:
     done = CliRunner().invoke(doctor, ["digest", "127.0.0.1:1"])
     assert done.exit_code == 2
-    assert re.search(r"no server .*digest", done.output)
+    assert re.search(r"127\.0\.0\.1:1 +Connection refused", done.output)

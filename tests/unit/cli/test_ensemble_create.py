@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error, assert_facts
 from tests.harness.plugins import PluginFolder
 from zkd import cli, testing
 from zkd.base.sasl import users
@@ -107,54 +108,56 @@ def test_addresses_observers_and_letter_case(run):
 
 
 @pytest.mark.parametrize(
-    ("words", "reason"),
+    ("words", "code", "fact"),
     [
-        (["zk1", "ZK1"], "specified twice"),
-        (["zk1", "--observer", "zk1"], "specified twice"),
-        (["zk1,zk2"], "separate the hosts with spaces"),
-        (["zk1:2181"], "omit the port"),
-        (["../zk1"], "neither a host name"),
-        (["zk\n1"], "neither a host name"),
-        (["10.0.0.256"], "neither a host name"),
-        (["a" * 64], "neither a host name"),
-        (["0.0.0.0"], "not the address of a single machine"),
-        (["profile"], "another file uses it"),
-        (["zk1", "localhost"], "cannot reach a loopback address"),
-        (["127.0.0.1", "localhost"], "separate addresses"),
-        (["127.0.0.1", "127.0.0.2", "--data-dir", "/data"], "put {id} in the path"),
-        (["--observer", "zk1"], "at least one voter"),
-        (["zk1", "--user", "operator"], "reserved"),
-        (["zk1", "--user", "a/b"], "not a valid user name"),
-        (["zk1", "--client-port", "7000"], "two purposes"),
-        (["zk1", "--data-dir", "data"], "not an absolute path"),
-        (["zk1", "--set", "tikTime=5"], "unknown key tikTime"),
-        (["zk1", "--set", "server.9=a:1:2"], "generated from the hosts"),
-        ([f"zk{number}" for number in range(256)], "at most 255"),
+        (["zk1", "ZK1"], "duplicate_name", "zk1"),
+        (["zk1", "--observer", "zk1"], "duplicate_name", "zk1"),
+        (["zk1,zk2"], "invalid_address", "'zk1,zk2'"),
+        (["zk1:2181"], "invalid_address", "--client-port"),
+        (["../zk1"], "invalid_address", "'../zk1'"),
+        (["zk\n1"], "invalid_address", "zk"),
+        (["10.0.0.256"], "invalid_address", "10.0.0.256"),
+        (["a" * 64], "invalid_address", "a" * 64),
+        (["0.0.0.0"], "invalid_address", "0.0.0.0"),
+        (["profile"], "reserved_name", "'profile'"),
+        (["zk1", "localhost"], "loopback_address", "localhost"),
+        (["127.0.0.1", "localhost"], "duplicate_address", "127.0.0.2"),
+        (["127.0.0.1", "127.0.0.2", "--data-dir", "/data"], "conflicting_keys", "{id}"),
+        (["--observer", "zk1"], "missing_key", "HOST"),
+        (["zk1", "--user", "operator"], "reserved_name", "operator"),
+        (["zk1", "--user", "a/b"], "invalid_value", "'a/b'"),
+        (["zk1", "--client-port", "7000"], "duplicate_port", 7000),
+        (["zk1", "--data-dir", "data"], "relative_path", "--data-dir"),
+        (["zk1", "--set", "tikTime=5"], "unknown_key", "tikTime"),
+        (["zk1", "--set", "server.9=a:1:2"], "reserved_key", "server.9"),
+        ([f"zk{number}" for number in range(256)], "invalid_value", 255),
     ],
 )
-def test_mistakes_write_nothing(tmp_path, capsys, words, reason):
+def test_mistakes_write_nothing(tmp_path, capsys, words, code, fact):
     assert cli.main(["ensemble", "create", str(tmp_path / "main"), *words]) in (1, 2)
-    assert reason in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, code, fact)
     assert not list(tmp_path.iterdir())
 
 
 def test_an_even_number_and_a_lower_grade_are_warned_of(run):
     said = run("create", "main", "a", "b", "c", "d", "--set", "audit.enable=false")
-    assert re.search(r"4 voters .*failures.* 3\b", said)
+    assert_facts(said, "warning:", 4, 3)
     assert "grade B: audit.enable" in said
 
 
 def test_a_directory_with_other_files_is_refused(run):
     Path("main").mkdir()
     Path("main/notes").touch()
-    assert "not empty" in run("create", "main", "zk1", status=2)
+    assert_error(run("create", "main", "zk1", status=2), "file_exists", "template.cfg")
 
 
 def test_a_later_run_adds_only_the_new_members(run):
     run("create", "main", "zk1", "zk2", "zk3", "--quorum-port", "2999")
     before = contents("main")
-    assert "nothing to write" in run("create", "main", "zk1", "zk2", "zk3")
-    assert re.search(r"--set .*new ensemble", run("create", "main", "zk4", "--set=a=b", status=2))
+    assert "main/zk1" not in run("create", "main", "zk1", "zk2", "zk3")
+    assert_error(
+        run("create", "main", "zk4", "--set=a=b", status=2), "usage", "--set", "--settings"
+    )
     assert contents("main") == before
     said = run("create", "main", "zk1", "zk2", "zk3", "zk4", "zk5")
     assert "zkd ensemble add 5=zk5:2999:3888 --profile main/profile" in said
@@ -170,7 +173,7 @@ def test_a_later_run_needs_the_ca_key(run):
     run("create", "main", "zk1")
     Path("main/ca.key").unlink()
     before = contents("main")
-    assert re.search(r"(?s)missing.*main/ca\.key", run("create", "main", "zk2", status=2))
+    assert_error(run("create", "main", "zk2", status=2), "not_found", "main/ca.key")
     assert contents("main") == before
 
 
@@ -207,9 +210,9 @@ def test_an_installation_keeps_old_files_and_can_be_repeated(run, member):
     assert contents(".") == before
 
 
-@pytest.mark.parametrize(("days", "why"), [(2, "is not valid until"), (-400, "expired on")])
+@pytest.mark.parametrize(("days", "code"), [(2, "not_yet_valid"), (-400, "expired")])
 def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
-    run, member, monkeypatch, days, why
+    run, member, monkeypatch, days, code
 ):
     run("install", member, "--start", "no")
     before = contents("etc")
@@ -217,9 +220,7 @@ def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
     with monkeypatch.context() as clock:
         clock.setattr("zkd.config.tls.authority.now", lambda: wrong)
         assert cli.main(["tls", "renew", "main", "--within", "1000"]) == 0
-    said = " ".join(run("install", member, "--start", "no", status=2).split())
-    assert why in said
-    assert "clock" in said
+    assert_error(run("install", member, "--start", "no", status=2), code, "server.pem", "UTC")
     assert contents("etc") == before
     assert cli.main(["tls", "renew", "main"]) == 0
     assert "etc/server.pem" in run("install", member, "--start", "no")
@@ -239,8 +240,9 @@ def test_an_old_copy_names_the_users_that_it_brings_back(run, member):
     assert cli.main(["users", "remove", "main/users.yaml", "gone"]) == 0
     run("create", "main")
     run("install", member, "--start", "no")
-    assert re.search(r"can now .*: gone", run("install", "old", "--start", "no"))
-    assert re.search(r"no longer .*: gone", run("install", member, "--start", "no"))
+    (added,) = re.findall(r".*\bgone$", run("install", "old", "--start", "no"), re.MULTILINE)
+    (removed,) = re.findall(r".*\bgone$", run("install", member, "--start", "no"), re.MULTILINE)
+    assert added != removed
 
 
 def test_a_changed_password_of_the_operator_locks_nobody_out(run, member):
@@ -270,7 +272,7 @@ def test_a_link_of_another_user_is_not_followed(run, member, monkeypatch):
         os.lchown("data", 4321, -1)
     else:
         monkeypatch.setattr(os, "geteuid", lambda: 4321)
-    assert re.search("link .*another user", run("install", member, "--start", "no", status=2))
+    assert_error(run("install", member, "--start", "no", status=2), "wrong_owner", "chown -h")
     assert not list(Path("target").iterdir())
 
 
@@ -295,7 +297,7 @@ def test_a_link_that_appears_during_the_installation_is_not_followed(
 
     monkeypatch.setattr(old_data, "refuse_used", after_the_check)
     before = target.stat()
-    assert re.search("link .*another user", run("install", "main/zk1", "--start", "no", status=2))
+    assert_error(run("install", "main/zk1", "--start", "no", status=2), "wrong_owner", "chown -h")
     assert target.stat().st_ctime_ns == before.st_ctime_ns
 
 
@@ -333,7 +335,7 @@ def test_only_empty_data_are_moved_aside_unasked(run, member):
     assert "elsewhere" in run("install", member, "--start", "no", status=2), "another server's"
     shutil.rmtree("etc")
     Path("elsewhere").rename("data")
-    assert "--empty" in run("install", member, "--start", "no", status=2)
+    assert_error(run("install", member, "--start", "no", status=2), "data_exists", "--empty")
     assert not Path("etc").exists()
     assert not Path("data/myid").exists()
     assert "data/replaced-" in run("install", member, "--start", "no", "--empty")
@@ -451,21 +453,21 @@ def test_a_recipe_and_its_files_reach_present_and_later_members(run, create, plu
 
 
 @pytest.mark.parametrize(
-    ("line", "reason"),
+    ("line", "code", "fact"),
     [
-        ("plugin.auth.staff.key=/etc/zkd/absent", "company/absent is missing"),
-        ("role.monitor=staff:@more", "set twice"),
-        ("role.admin=everyone", "not SCHEME:ID"),
-        ("rol.admin=staff:a", "unknown key"),
-        ("server.7=a:1:2", "cannot be set"),
-        ("dataDir=/data", "cannot be set"),
-        ("role.admin=staff:a\\nskipACL=yes", "on one line"),
-        ("plugin.auth.staff.key=/etc/zkd/ca.pem", "another file named ca.pem"),
+        ("plugin.auth.staff.key=/etc/zkd/absent", "not_found", "company/absent"),
+        ("role.monitor=staff:@more", "duplicate_key", "role.monitor"),
+        ("role.admin=everyone", "invalid_value", "SCHEME:ID"),
+        ("rol.admin=staff:a", "unknown_key", "rol.admin"),
+        ("server.7=a:1:2", "reserved_key", "server.7"),
+        ("dataDir=/data", "reserved_key", "dataDir"),
+        ("role.admin=staff:a\\nskipACL=yes", "invalid_syntax", "KEY=VALUE"),
+        ("plugin.auth.staff.key=/etc/zkd/ca.pem", "reserved_name", "ca.pem"),
     ],
 )
-def test_a_mistake_in_the_file_writes_nothing(create, line, reason):
+def test_a_mistake_in_the_file_writes_nothing(create, line, code, fact):
     Path("company/ca.pem").touch()
-    assert reason in " ".join(create(f"{RECIPE}{line}\n", status=2).split())
+    assert_error(create(f"{RECIPE}{line}\n", status=2), code, fact)
     assert not Path("main").exists()
     create()
     before = contents("main")
@@ -479,22 +481,22 @@ def test_an_option_is_not_overridden_silently(create):
 
 def test_a_missing_plugin_installs_nothing(create, install):
     create()
-    assert re.search(r"auth\.staff.* not installed", install(status=2))
+    assert_error(install(status=2), "plugin_missing", "auth.staff")
     assert not list(Path().glob("*1"))
 
 
 @pytest.mark.parametrize(
-    ("line", "reason"),
+    ("line", "code", "fact"),
     [
-        ("plugin.auth.staff.pasword=x", "did you mean password?"),
-        ("enforce.auth.schemes=stuff", "no plugin provides the scheme stuff"),
+        ("plugin.auth.staff.pasword=x", "unknown_key", "password"),
+        ("enforce.auth.schemes=stuff", "plugin_missing", "stuff"),
     ],
 )
 def test_a_wrong_setting_installs_nothing_until_the_file_is_corrected(
-    create, plugin, install, line, reason
+    create, plugin, install, line, code, fact
 ):
     create(f"{RECIPE}{line}\n")
-    assert reason in install(status=2)
+    assert_error(install(status=2), code, fact)
     assert not list(Path().glob("*1"))
     create()
     assert install().endswith("Grade A")
@@ -502,10 +504,10 @@ def test_a_wrong_setting_installs_nothing_until_the_file_is_corrected(
 
 def test_an_installation_and_the_check_report_contradictions(create, plugin, install, capsys):
     create(f"{RECIPE}sessionRequireClientSASLAuth=true\n")
-    said = "sessionRequireClientSASLAuth=true overrides enforce.auth.schemes"
-    assert f"warning: {said}" in install()
+    warning = re.compile(r"warning: (?=.*sessionRequireClientSASLAuth).*enforce\.auth\.schemes")
+    assert warning.search(install())
     assert cli.main(["config", "check", "-q", "etc1/zoo.cfg"]) == 0
-    assert said in capsys.readouterr().out
+    assert warning.search(capsys.readouterr().out)
 
 
 def test_settings_and_files_are_replaced_in_an_installed_member(create, plugin, install):
@@ -517,9 +519,9 @@ def test_settings_and_files_are_replaced_in_an_installed_member(create, plugin, 
     said = create()
     assert "zkd ensemble install main/127.0.0.1 --replace-settings" in said
     assert "zkd ensemble restart" not in said
-    assert "kept" in install()
+    assert str(config) in install()
     assert not load(config).role_monitor
-    assert "needs a restart" in install("--replace-settings")
+    assert "restart" in install("--replace-settings")
     assert load(config).role_monitor
     assert set(load(config).servers) == {1, 2}
     assert "wrote" not in install("--replace-settings")
@@ -536,7 +538,7 @@ def test_new_settings_do_not_move_the_data(create, install, tmp_path):
     create("")
     install()
     create(f"dataLogDir={tmp_path}/log\n")
-    assert re.search(r"dataLogDir.* not find", install("--replace-settings", status=2))
+    assert_error(install("--replace-settings", status=2), "data_would_move", "dataLogDir")
     assert "dataLogDir" not in texts.values(Path("etc1/zoo.cfg").read_text())
 
 
@@ -544,8 +546,8 @@ def test_what_new_settings_do_not_reach_is_named(create):
     create()
     shutil.rmtree("main/127.0.0.1")
     said = create("")
-    assert re.search(r"127\.0\.0\.1 .*no directory", said)
-    assert re.search(r"no setting .*staff-password", said)
+    assert re.search(r"warning: .*127\.0\.0\.1", said)
+    assert re.search(r"warning: .*staff-password", said)
     assert "install main/127.0.0.1 --replace-settings" in create("", "127.0.0.1")
 
 

@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error
 from zkd import cli
 from zkd.config import load, remembered
 from zkd.config.derived import storage_settings
 from zkd.config.loader import examine
 from zkd.config.servers import parse_membership
-from zkd.ops.local.first_directories import _GROWING, _HAS_DATA
+from zkd.ops.local.first_directories import _GROWING
 from zkd.storage.engine import Engine
 from zkd.storage.snapshots.restore import locked
 from zkd.storage.txnlog.replay import replayer
@@ -73,7 +74,7 @@ def test_a_folder_with_data_is_refused(
     data.mkdir()
     (data / name).touch()
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert _HAS_DATA in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "apache_data" if name == "version-2" else "data_outvoted")
     assert (data / name).exists()
     assert not (data / "myid").exists()
 
@@ -97,7 +98,7 @@ def test_a_server_with_data_gets_only_its_id(
 ) -> None:
     with_observers(config)
     assert cli.main(["init", str(config), "--myid", "1"]) == 0
-    assert capsys.readouterr().out == f"kept the data\nwrote {data}/myid\n"
+    assert re.findall(r"/\S+", capsys.readouterr().out) == [f"{data}/myid"]
     found = {one.name: one.read_text() for one in data.iterdir()}
     assert found == {"tree-1.db": "precious", "myid": "1\n"}
 
@@ -108,7 +109,7 @@ def test_data_gets_no_id_beside_new_voters_that_are_a_quorum(
 ) -> None:
     assert cli.main(["init", str(config), "--myid", str(sid)]) == 2
     said = capsys.readouterr().err
-    assert re.search(rf"servers {others} \D*empty ensemble", said)
+    assert_error(said, "data_outvoted", others)
     assert ":observer" in said
     assert not (data / "myid").exists()
 
@@ -118,7 +119,7 @@ def test_a_standalone_server_that_has_its_id_is_judged_alike(
 ) -> None:
     (data / "myid").write_text("1\n")
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert "empty ensemble" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "data_outvoted")
     with_observers(config)
     assert cli.main(["init", str(config), "--myid", "1"]) == 0
 
@@ -179,8 +180,8 @@ def test_an_emptied_dynamic_file_is_named(tmp_path: Path, port: str) -> None:
     config.write_text(f"dataDir={tmp_path}\ndynamicConfigFile={dynamic}\n{port}")
     examined = examine(config)
     (found,) = (one for one in examined.findings if one.key in ("dynamicConfigFile", "clientPort"))
-    assert re.search(rf"{dynamic} .*no server lines", found.what)
-    assert re.search(r"restore .*dynamicConfigFile", found.mend)
+    assert found.code == "invalid_membership"
+    assert (str(dynamic) in found.what, "dynamicConfigFile" in found.mend) == (True, True)
     assert (examined.config is not None) == bool(port)
 
 

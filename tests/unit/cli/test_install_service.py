@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error, assert_fails
 from zkd import cli
 from zkd.base.installation import shipped
 
@@ -64,20 +65,19 @@ def test_a_configuration_elsewhere_gets_a_drop_in(
 
 
 @pytest.mark.parametrize(
-    ("config", "data", "words"),
+    ("config", "data", "code", "fact"),
     [
-        ("/etc/zkd/zoo.cfg", "/home/me/data", "cannot access the data in this location"),
-        ("/home/me/zoo.cfg", "/var/lib/zkd", "cannot access the configuration in this location"),
-        ("/etc/zkd/my zoo.cfg", "/var/lib/zkd", "rename the file"),
+        ("/etc/zkd/zoo.cfg", "/home/me/data", "closed_to_service", "/home/me/data"),
+        ("/home/me/zoo.cfg", "/var/lib/zkd", "closed_to_service", "/home/me/zoo.cfg"),
+        ("/etc/zkd/my zoo.cfg", "/var/lib/zkd", "invalid_value", "my zoo.cfg"),
     ],
 )
 def test_what_a_closed_unit_could_not_run_is_refused(
-    config: str, data: str, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    config: str, data: str, code: str, fact: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     refused = install(tmp_path, config, data, capsys)
     assert isinstance(refused, tuple)
-    assert refused[0] == 2
-    assert words in refused[1]
+    assert_fails(refused, code, fact)
     assert not (tmp_path / UNITS).exists()
 
 
@@ -90,7 +90,7 @@ def test_the_folder_of_an_apache_zookeeper_is_not_taken_from_it(
     (old / "snapshot.0").touch()
     refused = install(tmp_path, "/etc/zkd/zoo.cfg", "/var/lib/zookeeper", capsys)
     assert isinstance(refused, tuple)
-    assert "contains Apache ZooKeeper" in refused[1]
+    assert_error(refused[1], "apache_data")
     assert not (tmp_path / UNITS).exists()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import tarfile
 from itertools import pairwise
@@ -13,6 +12,7 @@ from typing import Any
 import apsw
 import pytest
 
+from tests.harness.errors import assert_error, assert_facts, assert_fails
 from zkd import cli
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -179,36 +179,36 @@ def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.parametrize(
-    ("options", "what"),
+    "options",
     [
-        (("--from", "lately"), "is not a zxid like 0x1f, a time like"),
-        (("--until", "0x"), "is not a zxid"),
-        (("--path", "app"), "is not a znode path"),
-        (("--session", "me"), "is not a session ID"),
-        (("--last", "0"), "--last"),
+        ("--from", "lately"),
+        ("--until", "0x"),
+        ("--path", "app"),
+        ("--session", "me"),
+        ("--last", "0"),
     ],
 )
 def test_wrong_options_are_refused(
-    options: tuple[str, ...], what: str, capsys: pytest.CaptureFixture[str]
+    options: tuple[str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     status, out, err = run(capsys, "log", "dump", APACHE, *options)
     assert (status, out) == (2, "")
-    assert what in " ".join(err.split())
+    option, value = options
+    assert_error(err, "usage", option.replace("--from", "--since"), value)
 
 
 def test_what_is_no_log_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert "no transaction log" in run(capsys, "log", "dump", tmp_path)[2]
+    assert_error(run(capsys, "log", "dump", tmp_path)[2], "log_missing")
     status, _, err = run(capsys, "log", "dump", VECTORS / "standalone-snapshot.13")
     assert status == 2
     assert "`zkd snapshot dump " in err
     assert run(capsys, "log", "dump", tmp_path / "none")[0] == 2
     (tmp_path / "binary").write_bytes(b"\x7fELF\0\0")
     err = run(capsys, "log", "dump", tmp_path / "binary")[2]
-    assert re.search(r"neither .*log.* configuration", err)
+    assert_error(err, "unknown_format", "log.*")
     (tmp_path / "transactions.db").write_bytes(b"SQLite format 3\0" + b"x" * 5000)
     status, _, err = run(capsys, "log", "dump", tmp_path)
-    assert status == 2
-    assert re.search(r"log cannot .*read", err)
+    assert_fails((status, err), "cannot_open")
 
 
 def test_names_and_data_of_clients_stay_text(
@@ -250,8 +250,8 @@ def damaged(
     [
         ("UPDATE txn SET body = CAST(body || x'00' AS BLOB) WHERE zxid = 300", [300], "checksum"),
         ("UPDATE txn SET crc = crc + 1 WHERE zxid = 256", [256], "checksum"),
-        ("UPDATE txn SET body = x'00' WHERE zxid = 257", [257], "0x101 is damaged"),
-        ("DELETE FROM txn WHERE zxid BETWEEN 256 AND 258", [256, 257, 258], "are missing"),
+        ("UPDATE txn SET body = x'00' WHERE zxid = 257", [257], "0x101"),
+        ("DELETE FROM txn WHERE zxid BETWEEN 256 AND 258", [256, 257, 258], "0x103"),
     ],
 )
 def test_a_damaged_row_is_named_and_the_others_are_read(
@@ -264,7 +264,7 @@ def test_a_damaged_row_is_named_and_the_others_are_read(
     found, faults = damaged(capsys, tmp_path)
     assert found == [zxid for zxid in range(1, 601) if zxid not in lost]
     assert len(faults) == 1
-    assert faults[0].startswith((f"{path}: the ", f"{path}: transaction "))
+    assert faults[0].startswith(f"{path}: ")
     assert what in faults[0]
 
 
@@ -279,7 +279,7 @@ def test_damaged_pages_are_passed_over(tmp_path: Path, capsys: pytest.CaptureFix
     assert (found[0], found[-1]) == (1, 2000)
     ((before, after),) = ((a, b) for a, b in pairwise(found) if b > a + 1)
     assert len(faults) == 1
-    assert f"after 0x{before:x} and before 0x{after:x} cannot be read" in faults[0]
+    assert_facts(faults[0], f"0x{before:x}", f"0x{after:x}")
 
 
 def test_a_damaged_transaction_of_apache_zookeeper(
@@ -292,7 +292,7 @@ def test_a_damaged_transaction_of_apache_zookeeper(
     assert len(found) == 0x12
     assert len(faults) == 1
     assert faults[0].startswith(f"{path}, byte ")
-    assert re.search(r"checksum .*after 0x", faults[0])
+    assert_facts(faults[0], "checksum", "0x")
 
 
 def test_a_torn_tail_of_apache_zookeeper(
@@ -460,18 +460,16 @@ def test_the_same_length_of_other_data_is_a_difference(
 
 def test_what_cannot_be_read_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(capsys, "snapshot", "dump", tmp_path / "none")[0] == 2
-    assert re.search(r"no zkd .*data", run(capsys, "snapshot", "dump", tmp_path)[2])
+    assert_error(run(capsys, "snapshot", "dump", tmp_path)[2], "no_data")
     log = VECTORS / "standalone-log.1"
-    assert re.search(r"(?s)ZooKeeper .*log.*\.ZXID", run(capsys, "snapshot", "dump", log)[2])
+    assert_error(run(capsys, "snapshot", "dump", log)[2], "no_snapshot", ".ZXID")
     status, _, err = run(capsys, "snapshot", "dump", FULL, "--path", "/none")
-    assert status == 2
-    assert re.search(r"(?s)no such znode.*/none", err)
+    assert_fails((status, err), "no_node", "/none")
     path = tree(tmp_path, ("/x", b"findme" * 10, 0, None))
     path.write_bytes(path.read_bytes().replace(b"findme", b"FINDME", 1))
     for arguments in (("dump", path), ("compare", path, path)):
         status, _, err = run(capsys, "snapshot", *arguments)
-        assert status == 2
-        assert re.search(r"data of /x .*checksum", err)
+        assert_fails((status, err), "row_damaged", "/x")
 
 
 @pytest.mark.parametrize("word", ["dump", "compare"])
@@ -485,7 +483,7 @@ def test_a_configuration_of_that_name_is_still_one(
     Path(word).write_text(f"dataDir={tmp_path / 'none'}\nclientPort=2181\n")
     assert cli.main(["snapshot", word]) == 2
     said = capsys.readouterr().err
-    assert re.search(r"no zkd .*data", said)
+    assert_error(said, "no_data")
     assert str(tmp_path / "none") in said
     assert cli.main(["snapshot", "--json", "other"]) == 2
     assert "other" in capsys.readouterr().err

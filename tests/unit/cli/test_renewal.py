@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -15,6 +14,7 @@ from pathlib import Path
 import apsw
 import pytest
 
+from tests.harness.errors import assert_error
 from tests.harness.plugins import PluginFolder
 from zkd import cli
 from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
@@ -137,10 +137,10 @@ def test_a_restore_from_another_ensemble_names_the_fork_command(
     identity.write(DATA, present)
     assert zkd("restore", source, "zoo.cfg", "--replace", "--other-ensemble") == 0
     printed = capsys.readouterr().out
-    assert (f"successor of ensemble {OWN.id}" in printed) == (present == OTHER)
+    assert (OWN.id in "".join(printed.splitlines()[-2:-1])) == (present == OTHER)
     assert ("zkd ensemble fork " in printed) == (present == OTHER)
     assert zkd("ensemble", "fork", "zoo.cfg") == 0
-    assert "no ensemble ID" not in capsys.readouterr().out
+    assert present.id in capsys.readouterr().out
     assert related(identity.read(DATA), OWN) is False
     assert zkd("restore", "zkd-data/tree-2.db", "zoo.cfg", "--replace") == 0
     assert "fork" not in capsys.readouterr().out.replace(str(Path.cwd()), "")
@@ -312,9 +312,9 @@ def test_a_backup_is_never_taken_for_a_data_directory(capsys) -> None:
     files = sorted(Path("backup").iterdir())
     assert zkd("backup", "list", "backup") == zkd("backup", "verify", "backup") == 0
     assert zkd("backup", "backup", "--to", "other") == 2
-    assert re.search(r"SERVER .*data directory.*--to", capsys.readouterr().err)
+    assert_error(capsys.readouterr().err, "usage", "SERVER", "--to")
     assert zkd("restore", DATA, "backup", "--at", "2") == 2
-    assert "specify SOURCE first" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "usage", "SOURCE", "--data")
     assert sorted(Path("backup").iterdir()) == files
 
 
@@ -322,7 +322,7 @@ def test_an_undo_takes_its_server_once(capsys) -> None:
     Path("zoo.cfg").write_text(f"dataDir={DATA}\nclientPort=1\n")
     assert zkd("restore", "own.zkd", DATA, "--replace") == 0
     assert zkd("restore", "--undo", "zoo.cfg", "--data", "other") == 2
-    assert "not both" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "usage", "SERVER", "--data")
     assert zkd("restore", "--undo", "zoo.cfg") == 0
 
 

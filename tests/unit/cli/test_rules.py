@@ -17,6 +17,7 @@ from pathlib import Path
 import click
 import pytest
 
+from tests.harness.errors import assert_error
 from zkd import cli
 from zkd.cli import interruption, options
 from zkd.cli.commands import GROUPS, HINTS, TABLE, zkd
@@ -207,8 +208,8 @@ def test_ctrl_c_is_status_130_and_says_what_was_done(name, workstation, monkeypa
     interrupt.add_note("3 of 7")
     assert failing(name, interrupt, monkeypatch) == 130
     lines = capsys.readouterr().err.splitlines()
-    assert lines[:2] == ["zkd: interrupted", "  3 of 7"]
-    assert (lines[2:] == ["  nothing was changed"]) == (name in interruption.READ_ONLY)
+    assert (lines[0].startswith("zkd: "), lines[1]) == (True, "  3 of 7")
+    assert (lines[2:] == [f"  {interruption.NOTHING_CHANGED}"]) == (name in interruption.READ_ONLY)
     assert len(lines) == 3 or name in {"bench", "shell", "ensemble restart", "ensemble upgrade"}
 
 
@@ -216,7 +217,9 @@ def test_a_command_that_can_plan_is_not_called_read_only() -> None:
     assert EVERYTHING.keys() >= interruption.READ_ONLY
     planning = {name for name in COMMANDS if spellings(name) & {"--plan", "--yes"}}
     assert planning & interruption.READ_ONLY == set()
-    assert interruption.state_after("restore", ["restore", "--plan"]) == "nothing was changed"
+    assert (
+        interruption.state_after("restore", ["restore", "--plan"]) == interruption.NOTHING_CHANGED
+    )
 
 
 @pytest.mark.parametrize(("typed", "status"), [(KeyboardInterrupt, 130), (EOFError, 1)])
@@ -232,16 +235,16 @@ def test_ctrl_c_and_ctrl_d_at_a_prompt(typed, status, workstation, monkeypatch) 
 @pytest.mark.parametrize("name", sorted(COMMANDS.keys() - {"serve"}))
 def test_an_error_of_the_system_is_status_2(name, workstation, monkeypatch, capsys) -> None:
     """EPIPE is among them: here it comes from a socket, not from standard output."""
-    meanings = {
-        errno.ENOSPC: "the disk is full",
-        errno.EROFS: "the file system is read-only",
-        errno.EPIPE: "Broken pipe",
+    codes = {
+        errno.ENOSPC: "disk_full",
+        errno.EROFS: "read_only_file_system",
+        errno.EPIPE: "system_error",
     }
-    for number, meaning in meanings.items():
+    for number, code in codes.items():
         assert failing(name, OSError(number, os.strerror(number), "/a"), monkeypatch) == 2
-        assert capsys.readouterr().err.startswith(f"zkd: {meaning}\n  where: /a\n")
+        assert_error(capsys.readouterr().err, code, "\n  where: /a\n")
     assert failing(name, UnicodeEncodeError("ascii", "€", 0, 1, "no"), monkeypatch) == 2
-    assert "wrong encoding" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "wrong_encoding", "LC_ALL")
 
 
 # -- options ---------------------------------------------------------------------------------------
@@ -349,7 +352,7 @@ def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -
     typed |= {name + name[-1]: name for name in EVERYTHING}
     for text, meant in typed.items():
         assert cli.main(text.split()) == 2, text
-        assert f"mean '{meant}'" in capsys.readouterr().err, text
+        assert f"'{meant}'" in capsys.readouterr().err, text
 
 
 @pytest.mark.parametrize(
@@ -365,7 +368,8 @@ def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -
 def test_a_verb_of_another_tool_leads_to_the_command_for_it(verb, meant, capsys) -> None:
     assert cli.main([verb, "/a"]) == 2
     said = capsys.readouterr().err
-    assert (meant in said, "Did you mean" in said) == (True, False), said
+    assert meant in said
+    assert not [name for name in TABLE if f"'{name}'" in said], "no similar name is suggested"
 
 
 def test_the_hints_name_commands_and_options_that_exist() -> None:
@@ -384,7 +388,7 @@ def test_the_hints_name_commands_and_options_that_exist() -> None:
 def test_a_file_with_a_name_like_a_command_is_no_typing_error(workstation, capsys) -> None:
     (workstation / "lst").write_text(f"dataDir={workstation}/data\nclientPort=1\n")
     assert cli.main(["backup", "lst"]) == 2
-    assert "Did you mean" not in capsys.readouterr().err
+    assert "'backup list'" not in capsys.readouterr().err
 
 
 # -- the files of zkd/cli --------------------------------------------------------------------------

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error, assert_facts
 from zkd import cli
 from zkd.cli.shell import Typist, server_behind
 from zkd.cli.shell_commands import client_config
@@ -84,10 +84,9 @@ def test_a_mistyped_command_gets_the_nearest_one(
     shell: Shell, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run_lines(shell, ["getacl /"])
-    assert capsys.readouterr().err.splitlines() == [
-        "Command not found: Command not found getacl",
-        "Did you mean getAcl? `help` lists the commands.",
-    ]
+    first, hint = capsys.readouterr().err.splitlines()
+    assert first == "Command not found: Command not found getacl"
+    assert_facts(hint, "getAcl", "`help`")
 
 
 def test_surplus_words_are_an_error_for_persons_and_before_a_deletion(
@@ -95,13 +94,15 @@ def test_surplus_words_are_an_error_for_persons_and_before_a_deletion(
 ) -> None:
     """A program gets what it gets from zkCli, with a warning."""
     assert run_lines(shell, ["deleteall / big"]) == 1
-    assert re.match(r"too many .*'big': deleteall path", capsys.readouterr().err)
+    told = capsys.readouterr().err
+    assert_facts(told, "'big'", "deleteall path")
+    assert "Not connected" not in told
     run_lines(shell, ["set /b hello world"])
-    assert re.match(r"ignored: too many .*'world': set", capsys.readouterr().err)
+    assert_facts(capsys.readouterr().err, "'world'", "set path data", "Not connected")
     shell.person = Typist()
     run_lines(shell, ["set /b hello world"])
     told = capsys.readouterr().err
-    assert told.startswith("too many arguments")
+    assert "'world'" in told
     assert "Not connected" not in told
 
 
@@ -188,7 +189,7 @@ def test_quit_ends_the_lines(shell: Shell) -> None:
 def test_a_changing_command_has_no_json(capsys: pytest.CaptureFixture[str]) -> None:
     shell = Shell("localhost:2181", no_connection, as_json=True)
     assert shell.command(["create", "/a"]) == 1
-    assert "no JSON output" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "usage", "create", "--json")
 
 
 def test_help_shows_the_usage_of_all_and_of_one(

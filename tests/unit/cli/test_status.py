@@ -7,6 +7,7 @@ import json
 import pytest
 
 from tests.harness.commands import on_terminal
+from tests.harness.errors import assert_facts
 from tests.harness.servers import free_port
 from tests.harness.words import NOT_ALLOWED, SRVR, answering
 from zkd import cli
@@ -88,35 +89,43 @@ def test_durations(ms: int, text: str) -> None:
     assert duration(ms) == text
 
 
-STATES: dict[str, tuple[dict[str, str], int, str]] = {
-    "all is well": ({"srvr": SRVR}, 0, "yes"),
+STATES: dict[str, tuple[dict[str, str], int, list[str], str]] = {
+    "all is well": ({"srvr": SRVR}, 0, [], "yes"),
     "writes wait": (
-        {"srvr": f"{SRVR}{WRITES_WAIT}the disk is full\n"}, 1, "no writes: the disk is full"
+        {"srvr": f"{SRVR}{WRITES_WAIT}no room\nCode: disk_full\n"}, 1, ["disk_full"], "no room"
+    ),
+    "writes wait at 1.1.0": (
+        {"srvr": f"{SRVR}{WRITES_WAIT}the disk is full\n"}, 1, ["disk_full"], "the disk is full"
+    ),
+    "writes wait at 1.1.0 for another reason": (
+        {"srvr": f"{SRVR}{WRITES_WAIT}a stall\n"}, 1, ["writes_wait"], "a stall"
     ),
     "read-only mode": (
-        {"srvr": SRVR.replace("standalone", "read-only")}, 1, "no writes: read-only mode"
+        {"srvr": SRVR.replace("standalone", "read-only")}, 1, ["read_only"], "read-only"
     ),
     "no quorum": (
         {"srvr": f"This instance is not currently serving requests\n{REASON}no leader\n"},
-        1, "no: This instance is not currently serving requests: no leader",
+        1, ["no_leader"], "This instance is not currently serving requests: no leader",
     ),
     "one process is silent": (
-        {"srvr": f"{SRVR}storage did not answer in time\n"}, 0, "storage did not respond in time"
+        {"srvr": f"{SRVR}storage did not answer in time\n"}, 0, ["process_silent"], "storage"
     ),
     "no descriptors": (
         {"srvr": SRVR, "mntr": "zk_open_file_descriptor_count\t99\n"
                                "zk_max_file_descriptor_count\t100\n"},
-        0, "99 of 100 file descriptors are in use",
+        0, ["files_low"], "100",
     ),
-    "damaged tree": ({"srvr": SRVR, "mntr": "zk_zkd_tree_damage_total\t3\n"}, 0, "`zkd check`"),
+    "damaged tree": (
+        {"srvr": SRVR, "mntr": "zk_zkd_tree_damage_total\t3\n"}, 0, ["tree_damaged"], "`zkd check`"
+    ),
     "clients are refused": (
         {"srvr": SRVR, "mntr": "zk_connection_rejected\t7\nzk_throttled_ops\t5\n"},
-        0, "7 connections refused by maxClientCnxns or maxCnxns",
+        0, ["connections_refused", "requests_throttled"], "maxClientCnxns",
     ),
-    "no connection is left": ({}, 1, "too many connections (maxClientCnxns, maxCnxns)"),
-    "no word is allowed": (NOT_ALLOWED, 1, "neither srvr nor isro is in its 4lw.commands"),
-    "only isro is allowed": (NOT_ALLOWED | {"isro": "rw"}, 0, "yes"),
-    "only isro, and no quorum": (NOT_ALLOWED | {"isro": "null"}, 1, "not currently serving"),
+    "no connection is left": ({}, 1, ["connection_lost"], "maxClientCnxns"),
+    "no word is allowed": (NOT_ALLOWED, 1, ["not_allowed"], "4lw.commands.whitelist"),
+    "only isro is allowed": (NOT_ALLOWED | {"isro": "rw"}, 0, [], "yes"),
+    "only isro, and no quorum": (NOT_ALLOWED | {"isro": "null"}, 1, ["not_serving"], "no: "),
 }  # fmt: skip
 
 
@@ -124,10 +133,15 @@ STATES: dict[str, tuple[dict[str, str], int, str]] = {
 def test_what_is_said_of_a_server_that_does_not_do_all(
     state: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    answers, code, said = STATES[state]
+    answers, status, codes, fact = STATES[state]
     with answering(answers) as address:
-        assert cli.main(["status", address]) == code
-    assert said in capsys.readouterr().out
+        assert cli.main(["status", address]) == status
+        shown = capsys.readouterr().out
+        assert cli.main(["status", address, "--json"]) == status
+    (server,) = json.loads(capsys.readouterr().out)["servers"]
+    assert ([server["code"]] if status else server["problems_codes"]) == codes
+    assert_facts(shown, fact, server["error"] or "", *server.get("problems", ()))
+    assert ("no writes" in shown) == (server["serving"] and bool(status))
 
 
 def test_many_servers_fit_into_a_terminal() -> None:
@@ -156,6 +170,7 @@ def test_a_server_that_is_not_there_is_status_1(capsys: pytest.CaptureFixture[st
         "server": f"127.0.0.1:{port}",
         "serving": False,
         "error": "Connection refused",
+        "code": "no_connection",
         "processes": {},
     }
 
@@ -173,7 +188,7 @@ def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.parametrize(
     ("mntr", "said", "doctor"),
     [
-        ("zk_zkd_disk_free_bytes\t1000\n", "1000 B of free disk space", 0),
+        ("zk_zkd_disk_free_bytes\t1000\n", "1000 B", 0),
         ("zk_open_file_descriptor_count\t85\nzk_max_file_descriptor_count\t100\n", "85 of 100", 0),
         ("zk_open_file_descriptor_count\t91\nzk_max_file_descriptor_count\t100\n", "91 of 100", 1),
         ("zk_zkd_tree_damage_total\t3\nzk_zkd_backup_age_seconds\tInfinity\n", "`zkd check`", 1),
@@ -193,6 +208,7 @@ def test_problems_keep_the_released_exit_statuses(
     [
         ("all is well", []),
         ("writes wait", ["disk_full"]),
+        ("writes wait at 1.1.0", ["disk_full"]),
         ("read-only mode", ["no_leader"]),
         ("no quorum", ["no_leader"]),
         ("one process is silent", ["process_silent"]),

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness.certificates import Authority, client_context, handshake, settings, to_jks
+from tests.harness.errors import assert_error, assert_facts
 from zkd.base.errors import OperatorError
 from zkd.cli.tls import tls
 from zkd.config.tls.contexts import Set, server_context
@@ -39,7 +40,7 @@ def test_what_is_made_works(tmp_path: Path) -> None:
     assert modes == {"ca.key": 0o600, "ca.pem": 0o644, "zk1.pem": 0o600, "app.pem": 0o600}
 
     before = (folder / "app.pem").read_bytes()
-    assert "is valid for 39" in run("renew", folder)
+    assert re.search(r"app\.pem\D+39\d\b", run("renew", folder))
     assert (folder / "app.pem").read_bytes() == before
     (folder / "app.pem").chmod(0o640)
     run("renew", folder, "--within", "400")
@@ -76,9 +77,9 @@ def test_the_hosts_of_a_configuration(tmp_path: Path) -> None:
     ]
     path.write_text("\n".join([*keys, *lines, *stores]))
     assert "server.3.pem for zk3.example" in run("init", folder, "--config", path)
-    assert "ssl.quorum.*: no problems found" in run("check", path)
+    assert "ssl.quorum.*" in run("check", path)
     path.write_text(path.read_text().replace("server.2.pem", "server.3.pem"))
-    assert re.search(r"not valid .*zk2\.example.* zk3\.example", run("check", path, status=1))
+    assert_error(run("check", path, status=1), "wrong_host", "zk2.example", "zk3.example")
     report = json.loads(run("check", path, "--json", status=1))
     assert report["sets"]["ssl.quorum."][0]["wrong"] is True
 
@@ -112,7 +113,8 @@ def test_a_good_set_has_no_faults(ca: Authority) -> None:
     server, authority = found(ca.issue("server", days=29), ca.trusted, "localhost")
     for one, name, days in ((server, "CN=server,O=zkd", 28), (authority, "CN=Test CA", 29)):
         end = ca.now + datetime.timedelta(days=days + 1)
-        assert re.match(rf"{name} expires .*\b{days} days.* {end:%Y-%m-%d}", one.what)
+        assert one.code == "expires_soon"
+        assert_facts(one.what, name, days, f"{end:%Y-%m-%d}")
 
 
 @pytest.mark.heavy
@@ -125,13 +127,13 @@ def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
         finding = found(*arguments)[0]  # type: ignore[arg-type]
         assert finding.wrong
         assert finding.mend
-        return finding.what
+        return finding.code
 
-    assert "expired on" in first(ca.issue("old", days=-2), ca.trusted)
-    assert re.search(r"not valid .*zk7", first(good, ca.trusted, "zk7"))
-    assert "reject each other: " in first(good, other.trusted)
-    assert "No such file" in first(tmp_path / "nowhere.pem", ca.trusted)
-    assert re.search(r"password .*decrypt", first(to_jks(good), ca.trusted))
+    assert first(ca.issue("old", days=-2), ca.trusted) == "expired"
+    assert first(good, ca.trusted, "zk7") == "wrong_host"
+    assert first(good, other.trusted) == "untrusted"
+    assert first(tmp_path / "nowhere.pem", ca.trusted) == "store_unreadable"
+    assert first(to_jks(good), ca.trusted) == "invalid_store"
     assert not [f for f in found(good, other.trusted, mutual=False) if f.wrong]
 
 

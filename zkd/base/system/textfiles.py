@@ -131,4 +131,6 @@ def lines(file: Iterable[bytes], where: str) -> Iterator[bytes]:
 
 def _invalid(what: str, where: str, encoding: str) -> OperatorError:
     name = "UTF-8" if encoding == _UTF_8 else encoding[:6].upper()
-    return OperatorError(f"{what} is not {name}", where, "save the file as UTF-8")
+    return OperatorError(
+        f"{what} is not {name}", where, "save the file as UTF-8", code="wrong_encoding"
+    )

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from zkd.base.escape import printable
-from zkd.cli import options
+from zkd.cli import options, terminal
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
 from zkd.config.tls.contexts import sets_of
 from zkd.ops.client.target import Target
@@ -29,6 +29,7 @@ from zkd.ops.ensemble.reconfigure import (
 )
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import members_of
+from zkd.ops.reasons import reason_lists
 
 _LINE = "HOST:QUORUM_PORT:ELECTION_PORT[:observer][;CLIENT_PORT]"
 _changing = options.together(
@@ -179,10 +180,10 @@ def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: boo
     if not plan and not planned.refused:
         version = carry_out(planned, target)
         late = wait_for_all(planned, target)
-        report |= {"version": f"{version:x}", "late": late}
+        report |= {"version": f"{version:x}", **reason_lists("late", late)}
         if not as_json:
             click.echo(f"done: the configuration has version {version:x}")
-            for text in (*late, *_afterwards(planned.change)):
+            for text in (*map(str, late), *_afterwards(planned.change)):
                 click.echo(printable(text))
     elif planned.refused and not as_json:
         click.echo("nothing was changed", err=True)
@@ -206,10 +207,10 @@ def _show(plan: ChangePlan) -> None:
         click.echo(printable(f"server {sid} leaves: {plan.change.before.servers[sid]}"))
     click.echo(f"before: {strength_of(plan.change.before)}")
     click.echo(f"after:  {strength_of(plan.change.after)}")
-    for text in changes.remarks(plan.change):
-        click.echo(f"note: {text}")
-    for text in plan.refused:
-        click.echo(printable(f"refused: {text}"), err=True)
+    for remark in changes.remarks(plan.change):
+        click.echo(f"note: {remark}")
+    for reason in plan.refused:
+        click.echo(terminal.with_code(f"refused: {reason}", reason.code), err=True)
 
 
 def _state(member: MemberInfo) -> str:

@@ -86,6 +86,7 @@ def _refuse_first_run_options(
                 f"{option.opts[0]} applies only to a new ensemble",
                 str(directory),
                 f"omit the option, or use --settings; new members use {directory / names.TEMPLATE}",
+                code="usage",
             )
 
 

@@ -15,7 +15,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.units import duration
-from zkd.cli import options
+from zkd.cli import options, terminal
 from zkd.config import Config
 from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.target import Target
@@ -57,7 +57,12 @@ def recover(
             return
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
             mend = "add --yes if the other servers are permanently lost"
-            raise OperatorError("nothing was changed: confirmation is required", "", mend)
+            raise OperatorError(
+                "nothing was changed: confirmation is required",
+                "",
+                mend,
+                code="confirmation_required",
+            )
         click.confirm("Start a new ensemble with only this server?", abort=True, err=True)
 
     server = _named_server(target)
@@ -70,8 +75,8 @@ def recover(
         options.print_json(losses.as_object() | ({"backup": str(backup)} if backup else {}))
     elif backup is not None:
         _tell_next(losses, target.config_file, backup)
-    for text in () if as_json else losses.refused:
-        click.echo(printable(f"refused: {text}"), err=True)
+    for reason in () if as_json else losses.refused:
+        click.echo(terminal.with_code(f"refused: {reason}", reason.code), err=True)
     raise SystemExit(1 if losses.refused else 0)
 
 

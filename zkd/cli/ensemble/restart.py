@@ -10,11 +10,13 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli import options
+from zkd.cli import options, terminal
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.rolling import BY_SSH, COMMAND_TIMEOUT_S, WAIT_S, NotBack, Rolling
 from zkd.ops.ensemble.strength import strength_of
+from zkd.ops.reasons import one_line, reason_lists
+from zkd.telemetry.status.reasons import Reason
 
 
 def _numbers(_: click.Context, option: click.Parameter, value: str | None) -> set[int]:
@@ -101,9 +103,10 @@ def _roll(
         return 1 if faults else 0
     if faults:
         raise OperatorError(
-            "no server was restarted: " + "; ".join(faults),
+            f"no server was restarted: {one_line(faults)}",
             target.server,
             "wait until `zkd ensemble` shows that all members are serving and have caught up",
+            code="ensemble_unhealthy",
         )
     stopped = None
     try:
@@ -113,7 +116,10 @@ def _roll(
     finally:
         rest = [member for member in left if member.id not in rolling.done]
         go_on = _go_on(name, rolling) if rest else ""
-        lines = f"{stopped.member.name}: {stopped}".splitlines() if stopped is not None else []
+        lines = []
+        if stopped is not None:
+            lines = f"{stopped.member.name}: {stopped}".splitlines()
+            lines.append(terminal.code_line(stopped.code))
         if rest:
             lines.append(f"not restarted: {', '.join(member.name for member in rest)}")
             lines.append(f"to resume when all members are serving: {go_on}")
@@ -125,6 +131,7 @@ def _roll(
             "left": [member.id for member in rest],
             "stopped_at": None if stopped is None else stopped.member.id,
             "error": None if stopped is None else str(stopped),
+            "code": None if stopped is None else stopped.code,
             "go_on": go_on or None,
         }
         options.print_json(result)
@@ -135,7 +142,7 @@ def _show_plan(
     rolling: Rolling,
     ensemble: Survey,
     left: Sequence[MemberInfo],
-    faults: Sequence[str],
+    faults: Sequence[Reason],
     as_json: bool,
 ) -> None:
     commands = [rolling.commands(member) for member in left]
@@ -149,7 +156,7 @@ def _show_plan(
             }
             for member, run in zip(left, commands, strict=True)
         ]
-        options.print_json({"order": steps, "hindrances": list(faults)})
+        options.print_json({"order": steps, **reason_lists("hindrances", faults)})
         return
     for number, (server, run) in enumerate(zip(left, commands, strict=True), 1):
         click.echo(printable(f"{number}. {server.name}, {server.mode or 'not serving'}"))
@@ -157,7 +164,7 @@ def _show_plan(
             click.echo(printable(f"     {command}"))
     click.echo(strength_of(ensemble.membership))
     for fault in faults:
-        click.echo(printable(f"blocked: {fault}"))
+        click.echo(terminal.with_code(f"blocked: {fault}", fault.code))
 
 
 def _go_on(name: str, rolling: Rolling) -> str:

@@ -104,7 +104,10 @@ def export_folders(
     if my_id is not None and old_id not in (None, my_id):
         what = f"this directory belongs to server {old_id}, not to server {my_id}"
         raise OperatorError(
-            what, str(data_dir / MYID), f"specify --myid {old_id}, or another directory"
+            what,
+            str(data_dir / MYID),
+            f"specify --myid {old_id}, or another directory",
+            code="wrong_server_id",
         )
     try:
         with ExitStack() as undo:
@@ -126,17 +129,24 @@ def export_folders(
 def _require_unused(folder: Path) -> None:
     if folder.exists() and not folder.is_dir():
         raise OperatorError(
-            "this is not a directory", str(folder), "specify a new or empty directory"
+            "this is not a directory",
+            str(folder),
+            "specify a new or empty directory",
+            code="not_a_directory",
         )
     if find_log(folder).exists() or any(folder.glob(TREES)):
         raise OperatorError(
-            "this directory contains zkd data", str(folder), "specify another directory"
+            "this directory contains zkd data",
+            str(folder),
+            "specify another directory",
+            code="data_exists",
         )
     if any((folder / FOLDER).glob("*")):
         raise OperatorError(
             "this directory already contains Apache ZooKeeper data",
             str(folder / FOLDER),
             "stop that server and move the directory away, or specify another directory",
+            code="apache_data",
         )
 
 
@@ -150,7 +160,10 @@ def _staging(folder: Path) -> Iterator[None]:
         except BlockingIOError:
             what = "another export is writing to this directory"
             raise OperatorError(
-                what, str(folder), "wait for it to finish, or specify another directory"
+                what,
+                str(folder),
+                "wait for it to finish, or specify another directory",
+                code="directory_in_use",
             ) from None
         except OSError:
             pass  # a network file system that cannot lock directories
@@ -267,7 +280,7 @@ def _export(
             require_data(source)
         except OperatorError as error:
             mend = f"specify --server or --data; for a subtree: {_subtree_command(target)}"
-            raise OperatorError(error.what, error.where, mend) from None
+            raise OperatorError(error.what, error.where, mend, code=error.code) from None
         my_id = read_number(source.data_dir / MYID, ID_MAX) if my_id is None else my_id
         reading, where = _server(source), source.data_dir
     with reading_tree(where), leaving_no_trace(), reading as tree:
@@ -285,6 +298,7 @@ def _not_a_folder(what: str, target: Path) -> OperatorError:
         str(target),
         f"for a subtree: {_subtree_command(target)}; for this directory: zkd export "
         + shlex.quote(str(target / FOLDER)),
+        code="usage",
     )
 
 
@@ -295,10 +309,14 @@ def require_directories(target: Path, target_log: Path | None) -> None:
             mend = (
                 f"specify a configuration with --server; for a subtree: {_subtree_command(target)}"
             )
-            raise OperatorError("this is a file, not a dataLogDir", str(target_log), mend)
+            raise OperatorError(
+                "this is a file, not a dataLogDir", str(target_log), mend, code="usage"
+            )
         if _ADDRESS.fullmatch(str(target_log)):
             mend = f"for a subtree: {_subtree_command(target)} {target_log}"
-            raise OperatorError("this is an address, not a dataLogDir", str(target_log), mend)
+            raise OperatorError(
+                "this is an address, not a dataLogDir", str(target_log), mend, code="usage"
+            )
     parent = target.parent
     new = target.name != FOLDER and not target.exists()
     if new and (parent == Path("/") or not parent.is_dir()):

@@ -51,13 +51,14 @@ class ApacheFolders:
                 "the snapshots are in the second directory",
                 str(folders.log_dir),
                 "specify the dataDir first, then the dataLogDir",
+                code="directories_swapped",
             )
         if not folders.logs():
             mend = f"specify the dataDir from its zoo.cfg, which contains the directory {FOLDER}"
             if find_log(data_dir).exists():
                 mend = "this is zkd data: copy it with `zkd snapshot` and `zkd restore`"
             what = "this directory contains no Apache ZooKeeper snapshot or transaction log"
-            raise OperatorError(what, str(folders.snapshot_dir), mend)
+            raise OperatorError(what, str(folders.snapshot_dir), mend, code="no_data")
         return folders
 
     def snapshots(self) -> list[Path]:
@@ -94,7 +95,7 @@ class ApacheFolders:
         changed = before.items() ^ self.file_states().items()
         if changed:
             what = "this file changed while it was being read: Apache ZooKeeper is still running"
-            raise OperatorError(what, str(min(changed)[0]), STOP_IT)
+            raise OperatorError(what, str(min(changed)[0]), STOP_IT, code="server_running")
 
     def require_no_writer(self) -> None:
         """Raises OperatorError if a process that this user can see has a log file open to write."""
@@ -108,7 +109,7 @@ class ApacheFolders:
                             f"Apache ZooKeeper (process {process.name}) is still writing to this "
                             "file"
                         )
-                        raise OperatorError(what, str(log), STOP_IT)
+                        raise OperatorError(what, str(log), STOP_IT, code="server_running")
 
 
 def _written_log(link: Path, logs: dict[str, Path]) -> Path | None:
@@ -132,6 +133,7 @@ def _inner(folder: Path) -> Path:
             "this is not a directory" if folder.exists() else "no such directory",
             str(folder),
             "specify the dataDir and the dataLogDir from Apache ZooKeeper's zoo.cfg",
+            code="not_a_directory" if folder.exists() else "not_found",
         )
     return folder / FOLDER if (folder / FOLDER).is_dir() else folder
 

@@ -73,13 +73,17 @@ def source_folders(source: Path, source_log: Path | None) -> ApacheFolders:
     if source.is_dir():
         if source_log is not None and source_log.is_file():
             mend = f"specify zkd's configuration with an option: --server {source_log}"
-            raise OperatorError("this is a file, not a dataLogDir", str(source_log), mend)
+            raise OperatorError(
+                "this is a file, not a dataLogDir", str(source_log), mend, code="usage"
+            )
         return ApacheFolders.find(source, source_log)
     mend = f"specify its dataDir; for a file with a subtree: zkd subtree import {name}"
     if source.is_file() and (source.name.startswith("snapshot.") or is_snapshot(source)):
         mend = f"specify its dataDir; for only this snapshot: zkd restore {name}"
     what = "this is not a directory" if source.exists() else "no such directory"
-    raise OperatorError(f"{what}: `zkd import` reads Apache ZooKeeper's data", str(source), mend)
+    raise OperatorError(
+        f"{what}: `zkd import` reads Apache ZooKeeper's data", str(source), mend, code="usage"
+    )
 
 
 def server_for(source: ApacheFolders, target: Target) -> Config:
@@ -107,6 +111,7 @@ def _require_apart(source: ApacheFolders, *targets: Path) -> None:
                 "zkd cannot store its data in an Apache ZooKeeper directory",
                 str(target),
                 "choose another directory, with --data or as dataDir and dataLogDir in CONFIG",
+                code="apache_data",
             )
 
 
@@ -130,7 +135,12 @@ def import_folders(
         killed = (log_dir / restore.NEW_LOG).exists() and not find_log(log_dir).exists()
         if there and not (options.replace or killed):  # a killed import leaves a tree without a log
             mend = "--replace replaces it (the old data is moved aside)"
-            raise OperatorError("this directory already contains server data", str(there[0]), mend)
+            raise OperatorError(
+                "this directory already contains server data",
+                str(there[0]),
+                mend,
+                code="data_exists",
+            )
         scratch = stack.enter_context(restore.scratch_folder(data_dir))
         model = stack.enter_context(closing(ApacheModel(scratch / "model.db")))
         try:
@@ -195,6 +205,7 @@ def _require_log(source: ApacheFolders) -> None:
             "there are no log files here, so the newest transactions may be missing",
             str(source.log_dir),
             f"specify Apache ZooKeeper's dataLogDir as the second directory; {ACCEPT_END}",
+            code="log_missing",
         )
 
 
@@ -208,6 +219,7 @@ def _judge_digest(source: ApacheFolders, state: SourceState, options: ImportOpti
             str(source.log_dir),
             "check that the snapshots and logs are complete and come from the same server; if so, "
             "--accept-digest imports them (Apache ZooKeeper also starts despite a digest mismatch)",
+            code="digest_mismatch",
         )
     state.warnings.append(what)
 

@@ -114,7 +114,9 @@ def apply_log(
             if digest is not None:
                 state.digest_equal = digest == model.digest
     except LogDamaged as error:
-        faults.append(OperatorError(error.what, error.where, f"{error.mend}; {ACCEPT_END}"))
+        faults.append(
+            OperatorError(error.what, error.where, f"{error.mend}; {ACCEPT_END}", code=error.code)
+        )
     if not state.transactions and state.snapshot_digest is not None:
         state.digest_equal = state.snapshot_digest == model.digest
     named = (zxid_of(path.name) for path in folders.snapshots())
@@ -122,7 +124,7 @@ def apply_log(
     if reached > state.zxid:
         what = f"the log ends at 0x{state.zxid:x}, but a snapshot is at 0x{reached:x}"
         mend = f"restore the newest log files, or use another member's log files; {ACCEPT_END}"
-        faults.append(OperatorError(what, str(folders.log_dir), mend))
+        faults.append(OperatorError(what, str(folders.log_dir), mend, code="log_gap"))
         state.digest_equal = None
     if faults and not accept_log_end:
         raise faults[0]

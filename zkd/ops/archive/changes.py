@@ -13,6 +13,7 @@ from zkd.base.jute.names import ZNODE_WRITES
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import Caller, Callers
 from zkd.ops.archive.segment import Segment
+from zkd.telemetry.status.reasons import Reason
 from zkd.tree.paths import ROOT, is_below
 
 PAUSE_MS: Final = 10_000
@@ -26,7 +27,7 @@ class HistoryEntry(TxnChange):
     """A change of a znode with its client. `caller` is None if it was not recorded here."""
 
     caller: Caller | None
-    author_unknown: str | None = None
+    author_unknown: Reason | None = None
     """Why a client's change has no caller, as a sentence (zkd/ops/local/authors.py)."""
 
 

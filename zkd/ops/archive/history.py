@@ -204,6 +204,7 @@ class ArchiveHistory:
                 f"cannot determine which of these timelines has the latest state: {which}",
                 self.where,
                 "select one of them with --timeline",
+                code="moment_ambiguous",
             )
         for timeline in reversed(last):
             if (timeline.is_present or timeline.described) and (
@@ -241,6 +242,7 @@ class ArchiveHistory:
             self.where,
             "specify a zxid from `zkd history`"
             + ("" if is_own else ", or select a timeline with --timeline"),
+            code="moment_ambiguous",
         )
 
     def _at_zxid(self, zxid: int, timelines: Sequence[Timeline]) -> Point:
@@ -265,6 +267,7 @@ class ArchiveHistory:
                 f"0x{zxid:x} was used more than once, by restored or different servers: {which}",
                 self.where,
                 "specify a time, or select one of them with --timeline",
+                code="moment_ambiguous",
             )
         return chosen
 
@@ -282,7 +285,7 @@ class ArchiveHistory:
                 map(span_text, spans[-SPANS_SHOWN:])
             )
         what = f"the tree at {moment} is not available" + (why and f": {why}")
-        return OperatorError(what, self.where, mend)
+        return OperatorError(what, self.where, mend, code="moment_unavailable")
 
 
 def _before(timeline: Timeline, zxid: int) -> int:

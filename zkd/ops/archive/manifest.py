@@ -89,4 +89,6 @@ def require_format(version: object, where: str) -> None:
             f"this file uses archive format {version!r}, but this version of zkd reads format "
             f"{FORMAT}"
         )
-        raise OperatorError(what, where, "use the version of zkd that wrote it")
+        raise OperatorError(
+            what, where, "use the version of zkd that wrote it", code="unknown_format"
+        )

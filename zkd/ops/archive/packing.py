@@ -25,12 +25,12 @@ OPTIONS: Final[dict[int, int]] = {
 class Damaged(OperatorError):
     """A file of an archive is incomplete, or its content is wrong."""
 
-    def __init__(self, what: str, where: str) -> None:
+    def __init__(self, what: str, where: str, *, code: str = "file_damaged") -> None:
         mend = (
             "copy the file again, use another backup, or choose a point in time that does not need "
             "it"
         )
-        super().__init__(what, where, mend)
+        super().__init__(what, where, mend, code=code)
 
 
 def packed(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -51,7 +51,7 @@ def unpacked(stream: BinaryIO, where: str, size: int = PIECE_BYTES) -> Iterator[
     while not decompressor.eof:
         data = b""
         if decompressor.needs_input and not (data := stream.read(size)):
-            raise Damaged("this file is incomplete", where)
+            raise Damaged("this file is incomplete", where, code="truncated")
         try:
             yield decompressor.decompress(data, size)
         except zstd.ZstdError as error:

@@ -67,7 +67,7 @@ def tree_at(
 def no_such_znode(path: str, zxid: int) -> OperatorError:
     """The error for a znode that did not exist at a moment."""
     mend = f"`zkd history {path}` shows when it was created and deleted"
-    return OperatorError(f"this znode did not exist at 0x{zxid:x}", path, mend)
+    return OperatorError(f"this znode did not exist at 0x{zxid:x}", path, mend, code="no_node")
 
 
 def write_tree_at(
@@ -99,6 +99,7 @@ def write_tree_at(
                 timeline.store.where,
                 "restore a backup or a snapshot; on a running server, --live and --path restore "
                 "all other znodes",
+                code="values_omitted",
             )
 
     def bodies(segments: Iterable[Segment], needles: list[bytes]) -> Iterator[bytes]:
@@ -117,6 +118,7 @@ def write_tree_at(
                 f"the tree at 0x{base:x} and the transactions after it do not match the server's "
                 f"digest at 0x{zxid:x}",
                 timeline.store.where,
+                code="digest_mismatch",
             )
     except BaseException as error:
         cause = _damage_behind(error, path)
@@ -125,7 +127,7 @@ def write_tree_at(
             mend = (
                 "this requires as much free space as the tree; set TMPDIR to use another directory"
             )
-            raise OperatorError("the disk is full", str(folder), mend) from error
+            raise OperatorError("the disk is full", str(folder), mend, code="disk_full") from error
         if cause:
             raise Damaged(f"the tree cannot be rebuilt: {cause}", timeline.store.where) from error
         raise

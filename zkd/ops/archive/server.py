@@ -51,6 +51,8 @@ than finding those that have written."""
 class SnapshotUnavailable(OperatorError):
     """The server's tree cannot be copied at this moment, but probably at a later one."""
 
+    code = "unavailable"
+
 
 class ServerTimeline(Timeline):
     """A server's committed transactions, from its history and its log. The caller must close it."""
@@ -68,7 +70,7 @@ class ServerTimeline(Timeline):
         path = find_log(log_dir)
         if not path.exists():
             mend = "specify the server's configuration file or its dataDir"
-            raise OperatorError("no zkd server data found", str(log_dir), mend)
+            raise OperatorError("no zkd server data found", str(log_dir), mend, code="no_data")
         self.omission = Omission([*omit, *stored_paths(data_dir)])
         self.uses_snapshots = True
         """Whether the files in dataDir/snapshots can be bases. They contain omitted values."""
@@ -326,7 +328,7 @@ class ServerTimeline(Timeline):
             with closing(TreeReader(copy, cache_bytes=CACHE_BYTES, may_lack_values=True)) as tree:
                 tree.verify()
         except TreeDamaged as error:
-            raise TreeDamaged(error.what, str(source), error.mend) from error
+            raise TreeDamaged(error.what, str(source), error.mend, code=error.code) from error
         except (apsw.Error, OSError) as error:
             if not source.exists():
                 raise SnapshotUnavailable("the server's tree was replaced", str(source)) from error

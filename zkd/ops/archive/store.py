@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, BinaryIO, Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system.files import replacing
 from zkd.storage import database
 from zkd.storage.unfinished import claimed, remove_abandoned
@@ -124,10 +124,12 @@ class FolderStore(Store):
             yield
         except OSError as error:
             if database.is_full(error):
-                raise OperatorError("the disk is full", str(path), "free up disk space") from error
+                raise OperatorError(
+                    "the disk is full", str(path), "free up disk space", code="disk_full"
+                ) from error
             mend = "check that it exists and that its volume is mounted"
             if isinstance(error, PermissionError):
                 mend = "run this as the server's user, or as root"
             what = f"cannot be {verb}: {error.strerror or error}"
             kind = Missing if isinstance(error, FileNotFoundError) else OperatorError
-            raise kind(what, str(path), mend) from error
+            raise kind(what, str(path), mend, code=system_code(error)) from error

@@ -171,6 +171,7 @@ class Timeline:
         return Damaged(
             f"the transactions after 0x{after:x} up to 0x{upto:x} are missing",
             self.store.place(f"{self.name}-txns-{after:016x}-*"),
+            code="log_gap",
         )
 
     def transaction(self, zxid: int) -> bytes | None:

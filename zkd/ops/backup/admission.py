@@ -162,6 +162,7 @@ def _another_ensemble(server: ServerTimeline, other: Timeline, catalog: Catalog)
         catalog.where,
         "give each ensemble its own destination; if this server has lost its data, run zkd restore "
         "--from-backup; if it replaces that ensemble, run zkd backup once with --take-over",
+        code="other_ensemble",
     )
 
 
@@ -191,6 +192,7 @@ def _names(
             catalog.where,
             "give each ensemble its own destination; if that server is only a copy, stop its "
             "backups and run zkd backup here once with --take-over",
+            code="taken_over",
         )
     if later or not continues(server, timeline, catalog):
         return tuple(used), unused

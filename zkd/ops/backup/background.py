@@ -92,6 +92,6 @@ def _run(send: Callable[[], SentSnapshots], results: Connection, parent: int) ->
     try:
         results.send(send())
     except OperatorError as error:
-        results.send(OperatorError(error.what, error.where, error.mend))
+        results.send(error)
     except (OSError, apsw.Error) as error:
         results.send(OperatorError(f"the snapshot cannot be made: {error}"))

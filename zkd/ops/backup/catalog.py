@@ -48,6 +48,7 @@ class Catalog(Store):
                 "this server's earlier backups are missing from the destination",
                 self.where,
                 "mount its volume; if it was emptied on purpose, run zkd backup with --start-over",
+                code="backups_missing",
             )
         if isinstance(self._store, FolderStore):
             for name in () if is_shared else listed:

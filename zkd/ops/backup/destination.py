@@ -50,6 +50,7 @@ class Destination:
                 "the backup directory does not exist",
                 self.store.where,
                 "mount its volume; if it is new, create it and make the server's user its owner",
+                code="directory_missing",
             )
         return self.store.names()
 
@@ -87,6 +88,7 @@ def destination_of(config: Config) -> Destination:
             "no backup destination is configured",
             where,
             "set backup.to to a directory, or backup.put to a command (docs/backup.md)",
+            code="missing_key",
         )
     commands = Commands(
         _command("backup.put", config.backup_put, config.backup_timeout),
@@ -98,12 +100,24 @@ def destination_of(config: Config) -> Destination:
     if config.backup_to is None:
         if not _STATE_NAME.fullmatch(state.name):
             mend = "use up to 64 letters, digits, - and _, starting with a letter or a digit"
-            raise OperatorError("backup.name is not a valid name", where, mend)
+            raise OperatorError(
+                "backup.name is not a valid name", where, mend, code="invalid_value"
+            )
         return Destination(CommandStore("the destination of backup.put", commands, state), state)
     if given := commands.put or commands.get or commands.list or commands.delete:
-        raise OperatorError(f"backup.to and {given.key} are both set", where, "remove one of them")
+        raise OperatorError(
+            f"backup.to and {given.key} are both set",
+            where,
+            "remove one of them",
+            code="conflicting_keys",
+        )
     if config.backup_name:
-        raise OperatorError("backup.to and backup.name are both set", where, "remove backup.name")
+        raise OperatorError(
+            "backup.to and backup.name are both set",
+            where,
+            "remove backup.name",
+            code="conflicting_keys",
+        )
     require_absolute(config.backup_to)
     return Destination(FolderStore(Path(os.path.normpath(config.backup_to))), state)
 
@@ -123,13 +137,15 @@ def require_absolute(folder: Path) -> None:
             "specify the absolute path of a directory; for S3, ssh and other remote storage, use "
             "backup.put"
         )
-        raise OperatorError("backup.to is not an absolute path", str(folder), mend)
+        raise OperatorError(
+            "backup.to is not an absolute path", str(folder), mend, code="relative_path"
+        )
 
 
 def _command(key: str, text: str, timeout_ms: int) -> ShellCommand | None:
     if text and key != "backup.list" and NAME not in text:
         mend = f"put {NAME} where the file name belongs: a backup consists of many files"
-        raise OperatorError(f"the command does not contain {NAME}", key, mend)
+        raise OperatorError(f"the command does not contain {NAME}", key, mend, code="invalid_value")
     return ShellCommand(key, text, timeout_ms) if text else None
 
 
@@ -211,6 +227,7 @@ class CommandStore(Store):
                 f"backup.put of {path.name}",
                 "it must read all of its standard input; if it opens /dev/stdin, start it with "
                 "`cat |`",
+                code="command_failed",
             )
         self._state.record_sent(path.name, size)
         path.unlink()
@@ -221,5 +238,6 @@ class CommandStore(Store):
                 f"files cannot be {action} there, because backup.{key} is not set",
                 self.where,
                 f"set backup.{key} to a shell command, or use --{key}",
+                code="missing_key",
             )
         return command

@@ -43,7 +43,7 @@ class BackupJob:
             mend = "mount its volume, or run `zkd backup`"
             if isinstance(store, CommandStore) and store.commands.list is None:
                 mend = "run `zkd backup`; if this is not the server's machine, set backup.list"
-            raise OperatorError("no backup found", store.where, mend)
+            raise OperatorError("no backup found", store.where, mend, code="no_backup")
         return listed
 
     def prepare_writing(self, *, create: bool) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.config import Config
 from zkd.config.kinds import MINUTE
 from zkd.ops.backup import status
@@ -21,6 +21,7 @@ from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.job import BackupJob
 from zkd.ops.backup.sending import Round, Sender
 from zkd.ops.backup.state import BackupState, Locked, name_for
+from zkd.telemetry.status.reasons import Reason
 
 RETRY_MAX_S: Final = 30.0
 """The longest pause of --follow after a round that failed."""
@@ -98,9 +99,9 @@ def _explained(error: OSError | apsw.Error, data_dir: Path) -> OperatorError:
     where = str(getattr(error, "filename", None) or data_dir)
     mend = "run this as the server's user, or as root"
     what = getattr(error, "strerror", None) or error
-    return OperatorError(
-        f"the backup failed: {what}", where, mend if isinstance(error, PermissionError) else ""
-    )
+    mend = mend if isinstance(error, PermissionError) else ""
+    code = system_code(error) if isinstance(error, OSError) else ""
+    return OperatorError(f"the backup failed: {what}", where, mend, code=code)
 
 
 def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorError:
@@ -114,6 +115,7 @@ def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorE
         f"under systemd, run `zkd install-service {file or 'CONFIG'}` and `systemctl "
         "daemon-reload` as root, which lets the units write there; otherwise mount the volume "
         "read-write",
+        code=error.code,
     )
 
 
@@ -191,29 +193,42 @@ class Follower:
             time.sleep(min(left, _LOOK_S))
 
 
-def warnings_of(done: Round) -> list[str]:
-    """The texts that say what a round has found wrong with the destination."""
-    texts = [
-        f"timeline {contender} comes from another copy of this data or from another ensemble, so a "
-        "restore would not use this server's latest state; if this server is the right one, run "
-        "zkd backup once with --take-over"
+def warnings_of(done: Round) -> list[Reason]:
+    """Return the problems that a round has found at the destination or in the server's log."""
+    warnings = [
+        Reason(
+            "backup_contested",
+            f"timeline {contender} comes from another copy of this data or from another ensemble, "
+            "so a restore would not use this server's latest state; if this server is the right "
+            "one, run zkd backup once with --take-over",
+        )
         for contender in done.contenders
     ]
     if done.shortfall_ms:
-        texts.append(
-            "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
+        warnings.append(
+            Reason(
+                "backup_gap",
+                "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it",
+            )
         )
     if done.damage:
-        texts.append(
-            f"{done.damage}, so the backup continues from a new snapshot; run `zkd check`, and "
-            "check the disk"
+        warnings.append(
+            Reason(
+                "log_corrupt",
+                f"{done.damage}, so the backup continues from a new snapshot; run `zkd check`, and "
+                "check the disk",
+            )
         )
     if done.omitted:
-        texts.append(
-            "some transactions cannot be backed up, because they have left the log and the history "
-            "omits their values (history.omit); back up more often or raise log.retain"
+        warnings.append(
+            Reason(
+                "values_omitted",
+                "some transactions cannot be backed up, because they have left the log and the "
+                "history omits their values (history.omit); back up more often or raise "
+                "log.retain",
+            )
         )
-    return texts
+    return warnings
 
 
 @dataclass(frozen=True, slots=True)

@@ -271,6 +271,7 @@ class Sender:
                 catalog.where,
                 "if this server has lost its data, restore the data or let it join its ensemble; "
                 "if it replaces that ensemble, run zkd backup once with --take-over",
+                code="other_ensemble",
             )
         if ensemble != sent:
             identity.write(folder, ensemble)
@@ -390,7 +391,7 @@ class Sender:
             if tree.zxid < damage.upto and _reaches(stored, tree.zxid):
                 what = f"{damage}, and the tree file lacks those transactions"
                 mend = "if the server is running, try again; otherwise run `zkd check`"
-                raise OperatorError(what, str(self._config.data_dir), mend)
+                raise OperatorError(what, str(self._config.data_dir), mend, code="log_corrupt")
 
     def _start_snapshot_if_due(self, catalog: Catalog, name: str, is_ordered: bool) -> None:
         """Have a child send the snapshots in the outbox, or else a new one if that is due."""
@@ -437,6 +438,7 @@ class Sender:
                 f"a copy of the tree needs {needed >> 20} MB, but only {free >> 20} MB are free",
                 str(server.data_dir),
                 "free up disk space; the copy is removed after it has been sent",
+                code="disk_full",
             )
         return size
 

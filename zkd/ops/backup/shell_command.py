@@ -52,7 +52,9 @@ class ShellCommand:
             try:
                 process = stack.enter_context(shell.detached(text, source))
             except (OSError, ValueError) as error:
-                raise OperatorError(f"the command cannot be started: {error}", self.key) from None
+                raise OperatorError(
+                    f"the command cannot be started: {error}", self.key, code="command_failed"
+                ) from None
             yield io.BufferedReader(_Output(self, name, process, source, is_data))
 
     def run(self, name: str, source: BinaryIO | None = None) -> None:
@@ -147,4 +149,9 @@ class _Output(io.RawIOBase):
             lines += _tail(redactor.text(output.decode(errors="replace"))).splitlines()
         said = " / ".join(line.strip() for line in lines if line.strip())
         where = f"{self._command.key} of {self._name}" if self._name else self._command.key
-        return OperatorError(f"the command {what}" + (f": {said}" if said else ""), where, mend)
+        return OperatorError(
+            f"the command {what}" + (f": {said}" if said else ""),
+            where,
+            mend,
+            code="command_failed",
+        )

@@ -31,6 +31,8 @@ _REMOVED: Final = "-"
 class Locked(OperatorError):
     """Another process backs this server up to the same destination."""
 
+    code = "directory_in_use"
+
 
 def name_for(text: str) -> str:
     """The name of a destination without backup.name, from its path or its command backup.put."""
@@ -55,7 +57,7 @@ class BackupState:
         """Hold the lock. Raises Locked, which names the destination `where`, and OSError."""
         if not (data_dir := self.folder.parents[1]).is_dir():
             mend = "specify the server's CONFIG, or its dataDir with --data"
-            raise OperatorError("no such directory", str(data_dir), mend)
+            raise OperatorError("no such directory", str(data_dir), mend, code="directory_missing")
         ownership.make_folder(self._outbox)
         with _appending(self.folder / "lock") as descriptor:
             try:

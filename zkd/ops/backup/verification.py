@@ -102,7 +102,7 @@ def _verify(
         what = (
             f"the digest of the restored tree differs from the server's digest at 0x{trial.zxid:x}"
         )
-        faults.append(Damaged(what, job.destination.store.where))
+        faults.append(Damaged(what, job.destination.store.where, code="digest_mismatch"))
     return BackupVerdict(files, faults, trial, agrees, complete_ms, time.monotonic() - begun)
 
 
@@ -188,7 +188,7 @@ def _missing(timeline: Timeline) -> Iterator[OperatorError]:
         ):
             if before is None:
                 what = f"the base snapshot for the transactions after 0x{span.first:x} is missing"
-                yield Damaged(what, place(f"{name}-tree-*"))
+                yield Damaged(what, place(f"{name}-tree-*"), code="not_found")
             else:
                 yield timeline.gap(before, span.first)
         before = span.last
@@ -198,7 +198,7 @@ def _missing(timeline: Timeline) -> Iterator[OperatorError]:
         yield error
         return
     if manifest is None:
-        yield Damaged("this file is missing", place(ManifestFile(name).name))
+        yield Damaged("this file is missing", place(ManifestFile(name).name), code="not_found")
     elif manifest.zxid > (before or 0):
         yield timeline.gap(before or 0, manifest.zxid)
 

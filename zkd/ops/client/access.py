@@ -153,7 +153,9 @@ class Access:
         )
         if port == -1:
             mend = "omit --ca and --cert" if self.secure else "set clientPort"
-            raise OperatorError("the server has no such client port", self.server, mend)
+            raise OperatorError(
+                "the server has no such client port", self.server, mend, code="no_client_port"
+            )
         host = "localhost" if host in ANY_HOST else host
         require_own(config, host, port)
         return host, port
@@ -271,7 +273,10 @@ def session(hosts: str, access: Access, timeout_s: float = SESSION_S) -> Iterato
     try:
         if why := wait_for(client, access.timeout_s, access.context()):
             raise OperatorError(
-                f"no connection: {why}", hosts, "check the servers with `zkd status`"
+                f"no connection: {why}",
+                hosts,
+                "check the servers with `zkd status`",
+                code="no_connection",
             )
         yield client
     finally:
@@ -288,7 +293,7 @@ def connected(access: Access) -> Iterator[Client]:
         with session(access.hosts, access, access.timeout_s) as client:
             yield client
     except ZkError as error:
-        raise OperatorError(explain(error), access.hosts) from None
+        raise OperatorError(explain(error), access.hosts, code=error.name) from None
 
 
 def longest_request(access: Access) -> int:
@@ -302,7 +307,9 @@ def credential_of(text: str, password_file: Path | None, warn: Warn = unheard) -
     """Scheme and credential of --auth, with the password from where it is."""
     scheme, colon, credential = text.partition(":")
     if not colon:
-        raise OperatorError("--auth requires SCHEME:CREDENTIAL", repr(text), "digest:user:password")
+        raise OperatorError(
+            "--auth requires SCHEME:CREDENTIAL", repr(text), "digest:user:password", code="usage"
+        )
     if _lacks_password(text):
         ask = scheme == "sasl" or sys.stdin.isatty()
         password = password_in(password_file, warn) if password_file else _password(credential, ask)

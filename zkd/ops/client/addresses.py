@@ -26,7 +26,12 @@ def address_of(server: str, port: int = DEFAULT_PORT) -> tuple[str, int]:
     """Host and port of "host", "host:port" or "[v6]:port". Raises OperatorError."""
     match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:]+))(?::(\d+))?", server.strip())
     if match is None or not 0 <= int(match[3] or 0) <= 65535:
-        raise OperatorError("this is not a valid server address", repr(server), "specify HOST:PORT")
+        raise OperatorError(
+            "this is not a valid server address",
+            repr(server),
+            "specify HOST:PORT",
+            code="invalid_address",
+        )
     return match[1] or match[2], int(match[3] or port)
 
 
@@ -49,12 +54,11 @@ def config_in(server: str) -> Path | None:
     if path.is_file():
         return path
     if (path.is_dir() and not is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
-        what = (
-            "this directory does not contain a server's data"
-            if path.is_dir()
-            else "there is no such file"
-        )
-        raise OperatorError(what, server, "specify HOST:PORT, or the server's CONFIG or dataDir")
+        mend = "specify HOST:PORT, or the server's CONFIG or dataDir"
+        if path.is_dir():
+            what = "this directory does not contain a server's data"
+            raise OperatorError(what, server, mend, code="no_data")
+        raise OperatorError("there is no such file", server, mend, code="not_found")
     return None
 
 

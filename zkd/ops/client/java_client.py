@@ -36,7 +36,9 @@ def read_properties(file: Path) -> dict[str, str]:
     with os_errors_as("cannot be read", file, mend):
         entries, bad = properties.parse(properties.decode(file.read_bytes()))
     if bad:
-        raise OperatorError(bad[0].what, f"{file}:{bad[0].line}", "write a backslash as \\\\")
+        raise OperatorError(
+            bad[0].what, f"{file}:{bad[0].line}", "write a backslash as \\\\", code="invalid_syntax"
+        )
     return {entry.key.removeprefix(keys.PREFIX): entry.value.strip() for entry in entries}
 
 
@@ -169,7 +171,9 @@ def client_port(examined: Examination) -> ClientPort:
             )
     if config is None:
         raise ConfigError(examined.errors, "the configuration")
-    raise OperatorError("the server has no client port", str(config.source), "set clientPort")
+    raise OperatorError(
+        "the server has no client port", str(config.source), "set clientPort", code="no_client_port"
+    )
 
 
 def mode(port: ClientPort, client: JavaClient) -> str:

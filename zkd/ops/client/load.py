@@ -261,14 +261,16 @@ class Bench:
                 await asyncio.gather(*(session.begin() for session in self._sessions))
         except SaslFailed as error:
             what, mend = f"authentication failed: {error}", "check the credentials"
+            code = "auth_failed"
         except TimeoutError:
             what, mend = "the server did not open a session", "see the server's log"
+            code = "no_answer"
         except OSError as error:
             what = f"no connection: {error.strerror or error}"
-            mend = "check that a server is running at this address"
+            mend, code = "check that a server is running at this address", "no_connection"
         else:
             return
-        raise OperatorError(what, where, mend)
+        raise OperatorError(what, where, mend, code=code)
 
     async def _connect(self, number: int) -> None:
         """Add a connection. Nothing is sent before the server's certificate is checked."""
@@ -288,7 +290,10 @@ class Bench:
         await self._settle()
         if self._work:
             raise OperatorError(
-                "the connection was lost", self.plan.server, self.result.complaints[-1]
+                "the connection was lost",
+                self.plan.server,
+                self.result.complaints[-1],
+                code="no_connection",
             )
 
     async def _settle(self) -> None:
@@ -304,7 +309,7 @@ class Bench:
             except TimeoutError:
                 if self.answers == before:
                     what = f"no response for {SILENCE_S:g} s"
-                    raise OperatorError(what, self.plan.server) from None
+                    raise OperatorError(what, self.plan.server, code="no_answer") from None
             self.idle.clear()
 
     async def _measure(self) -> None:

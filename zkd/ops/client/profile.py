@@ -66,7 +66,9 @@ def read_profile(path: Path, warn: Warn = unheard) -> Profile:
     """The profile in a file. Raises OperatorError for its first mistake."""
     entries, bad = properties.parse(_text(path))
     if bad:
-        raise OperatorError(bad[0].what, f"{path}:{bad[0].line}", "write a backslash as \\\\")
+        raise OperatorError(
+            bad[0].what, f"{path}:{bad[0].line}", "write a backslash as \\\\", code="invalid_syntax"
+        )
     values: dict[str, _Value] = {}
     for entry in entries:
         key, value = entry.key.lower(), _Value(entry.value.strip(), path, entry.line)
@@ -74,12 +76,21 @@ def read_profile(path: Path, warn: Warn = unheard) -> Profile:
             raise _unknown(entry, value.where)
         if key in values:
             what = f"{key} is already set on line {values[key].line}"
-            raise OperatorError(what, value.where, "remove one of the two lines")
+            raise OperatorError(
+                what, value.where, "remove one of the two lines", code="duplicate_key"
+            )
         if not value.text:
-            raise OperatorError(f"{key} has no value", value.where, "set it, or remove the line")
+            raise OperatorError(
+                f"{key} has no value", value.where, "set it, or remove the line", code="missing_key"
+            )
         values[key] = value
     if not values:
-        raise OperatorError("the profile is empty", str(path), "add a line servers=HOST:PORT,...")
+        raise OperatorError(
+            "the profile is empty",
+            str(path),
+            "add a line servers=HOST:PORT,...",
+            code="missing_key",
+        )
     named = ("config", "ca", "cert", "password.file")
     files = {key: values[key].file(key) for key in named if key in values}
     profile = Profile(
@@ -95,7 +106,10 @@ def read_profile(path: Path, warn: Warn = unheard) -> Profile:
     if profile.password_file is not None and profile.auth is None:
         mend = "add a line auth=sasl:USER or auth=digest:USER"
         raise OperatorError(
-            "password.file is set, but auth is not", values["password.file"].where, mend
+            "password.file is set, but auth is not",
+            values["password.file"].where,
+            mend,
+            code="missing_key",
         )
     _warn_of_others(path, warn, has_password=(profile.auth or "").count(":") > 1)
     return profile
@@ -146,7 +160,7 @@ def _text(path: Path) -> str:
         data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
         what = f"the profile is larger than the limit of {BYTES_MAX} bytes"
-        raise OperatorError(what, str(path), "specify another file")
+        raise OperatorError(what, str(path), "specify another file", code="too_large")
     return textfiles.decode(data)
 
 
@@ -164,11 +178,14 @@ def _unknown(entry: properties.Property, where: str) -> OperatorError:
     key = entry.key
     if key in ("dataDir", "tickTime", "clientPort", "secureClientPort"):
         what = "this is a server configuration, not a profile"
-        return OperatorError(what, where, "pass it as CONFIG, without --profile")
+        return OperatorError(
+            what, where, "pass it as CONFIG, without --profile", code="unknown_format"
+        )
     near = difflib.get_close_matches(key.lower(), KEYS, 1)
     mend = f"did you mean {near[0]}?" if near else f"the valid keys are {', '.join(KEYS)}"
-    is_shown = entry.value and len(key) <= _NOT_IN_A_MESSAGE
-    return OperatorError(f"unknown key {key}" if is_shown else "this is not KEY=VALUE", where, mend)
+    if entry.value and len(key) <= _NOT_IN_A_MESSAGE:
+        return OperatorError(f"unknown key {key}", where, mend, code="unknown_key")
+    return OperatorError("this is not KEY=VALUE", where, mend, code="invalid_syntax")
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +208,9 @@ class _Value:
             mend = "correct the path; a relative path is resolved against the profile's directory"
             if "\\" in _text(self.profile):
                 mend += "; separate directories with /, because \\ is an escape character"
-            raise OperatorError(f"{key}: there is no file {path}", self.where, mend)
+            raise OperatorError(
+                f"{key}: there is no file {path}", self.where, mend, code="not_found"
+            )
         return path
 
     def servers(self) -> str:
@@ -201,17 +220,21 @@ class _Value:
                 address_of(server)
             except OperatorError:
                 what = f"servers: {server!r} is not a valid server address"
-                raise OperatorError(what, self.where, "write HOST:PORT,HOST:PORT") from None
+                raise OperatorError(
+                    what, self.where, "write HOST:PORT,HOST:PORT", code="invalid_address"
+                ) from None
         return ",".join(servers) + chroot
 
     def flag(self) -> bool:
         if self.text.lower() not in ("true", "false"):
             what = f"hostname.verification cannot be {self.text!r}"
-            raise OperatorError(what, self.where, "write true or false")
+            raise OperatorError(what, self.where, "write true or false", code="invalid_value")
         return self.text.lower() == "true"
 
     def login(self) -> str:
         if ":" not in self.text:
             mend = "write sasl:USER or digest:USER"
-            raise OperatorError("auth requires SCHEME:CREDENTIAL", self.where, mend)
+            raise OperatorError(
+                "auth requires SCHEME:CREDENTIAL", self.where, mend, code="invalid_value"
+            )
         return self.text

@@ -21,6 +21,7 @@ from zkd.base.system import network
 from zkd.ops.client.addresses import address_of, split
 from zkd.ops.client.tls import Tls, WrongHost
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
+from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
 from zkd.telemetry.status.reasons import (
     NO_REASON,
@@ -42,7 +43,7 @@ PATIENCE_S = 1.0
 """How long a client tries before the servers are asked why it gets no connection."""
 DIAGNOSIS_S = 1.0
 _SILENT = "did not answer in time"
-_CLOSED = "the server closed the connection without a response"
+"""The end of the line by which `srvr` names a silent process. All releases send this text."""
 _OWN_CERTIFICATE = {
     "CERTIFICATE_EXPIRED": (
         "it has expired according to the server's clock (see `zkd tls renew`), or the server's "
@@ -77,6 +78,8 @@ class ServerStatus:
     server: str
     serving: bool = False
     error: str | None = None
+    code: str = ""
+    """The code of `error`."""
     facts: dict[str, Any] = field(default_factory=dict)
     processes: dict[str, dict[str, float]] = field(default_factory=dict)
     certain: bool = True
@@ -100,9 +103,22 @@ class ServerStatus:
         """Whether every client can read and write here."""
         return self.serving and bool(self.facts.get("writable", True))
 
+    def fail(self, code: str, error: str) -> None:
+        """Record why clients cannot read or write at this server."""
+        self.code, self.error = code, error
+
+    def problems(self) -> list[Reason]:
+        """Return the problems in `symptoms`, followed by those in `reported`."""
+        found = [*problems(self.symptoms), *self.reported]
+        return [Reason(problem.code, str(problem)) for problem in found]
+
+    def list_problems(self) -> None:
+        """Bring `facts["problems"]` up to date with `problems`."""
+        self.facts |= reason_lists("problems", self.problems())
+
     def as_object(self) -> dict[str, Any]:
         head = {"server": self.server, "serving": self.serving, "error": self.error}
-        head |= {"code": self.hindrance.code} if self.hindrance.code else {}
+        head |= {"code": self.code} if self.code else {}
         return head | self.facts | {"processes": self.processes}
 
 
@@ -119,7 +135,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
             _not_serving(status, srvr)
             status.facts |= _held(srvr) | parse_feed(srvr)
             if not status.error:
-                _guess(status, tls, _CLOSED)
+                _guess(status, tls, is_closed=True)
         if status.error:
             return status
         mntr = ask(host, port, "mntr", timeout_s, tls)
@@ -127,13 +143,14 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
         is_enough = REFUSED not in mntr and REFUSED not in conf
         info = "" if is_enough or not knows_info(srvr) else ask(host, port, "info", timeout_s, tls)
     except TimeoutError:
-        _guess(status, tls, "no response in time")
+        _guess(status, tls, is_closed=False)
         return status
     except (ConnectionResetError, BrokenPipeError):
-        _guess(status, tls, _CLOSED)
+        _guess(status, tls, is_closed=True)
         return status
     except OSError as error:
-        status.error, status.final = _failure(error), _is_final(error)
+        status.fail(*_failure(error))
+        status.final = _is_final(error)
         return status
     status.serving = True
     if srvr:
@@ -151,10 +168,11 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     if "zkd_exposed_files" in mntr:
         status.facts["exposed_files"] = _mend_exposed(status.facts)
     status.hindrance = _hindrance(srvr, status.facts)
-    status.error = status.hindrance.text or None
+    if status.hindrance.text:
+        status.fail(status.hindrance.code or "writes_wait", status.hindrance.text)
     status.symptoms = _symptoms(srvr, mntr, status.facts)
-    texts = list(map(str, problems(status.symptoms)))
-    status.facts |= {"writable": not status.error, "problems": texts}
+    status.facts["writable"] = not status.error
+    status.list_problems()
     return status
 
 
@@ -209,7 +227,8 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
     """Record the first line of an answer without statistics, and the reason if zkd gives one."""
     first = srvr.strip().partition("\n")[0]
     status.hindrance = next(iter(reasons_in(srvr, REASON)), NO_REASON)
-    status.error = f"{first}: {status.hindrance.text}" if status.hindrance.text else first
+    code, text = status.hindrance
+    status.fail(code or "not_serving", f"{first}: {text}" if text else first)
     status.symptoms = Symptoms(kept=kept_in(srvr))
     status.waits = NOT_SERVING in first
 
@@ -223,31 +242,36 @@ def _held(srvr: str) -> dict[str, Any]:
 def _by_isro(status: ServerStatus, isro: str) -> None:
     """`srvr` is not allowed: what `isro` says of the server, if that word is."""
     if isro == "null":
-        status.error = "the server is not currently serving clients"
+        status.fail("not_serving", "the server is not currently serving clients")
     elif isro == "ro":
         status.facts["mode"] = "read-only"
     elif isro != "rw":
-        status.error = "unknown: neither srvr nor isro is in its 4lw.commands.whitelist"
+        why = "unknown: neither srvr nor isro is in its 4lw.commands.whitelist"
+        status.fail("not_allowed", why)
 
 
-def _guess(status: ServerStatus, tls: Tls | None, what: str) -> None:
-    """Record why a port has not answered, as far as another look at it can say."""
-    speaks = spoken_at(*address_of(status.server)) if tls is None and what != _CLOSED else ""
-    status.final = speaks in (TLS, HTTP)
+def _guess(status: ServerStatus, tls: Tls | None, *, is_closed: bool) -> None:
+    """Record the likely reason why a port has not answered. `is_closed` means that the server has
+    closed the connection; otherwise it has stayed silent."""
+    speaks = "" if tls is not None or is_closed else spoken_at(*address_of(status.server))
+    status.final = status.certain = speaks in (TLS, HTTP)
     if speaks == TLS:
-        status.error = (
+        status.fail(
+            "tls_required",
             "this port uses TLS: specify --profile, or --ca (and --cert if the server requires a "
-            "client certificate)"
+            "client certificate)",
         )
     elif speaks == HTTP:
-        status.error = "this port uses HTTP: specify the client port (clientPort)"
+        status.fail("wrong_port", "this port uses HTTP: specify the client port (clientPort)")
+    elif is_closed:
+        why = (
+            "the server closed the connection without a response: the server has too many "
+            "connections (maxClientCnxns, maxCnxns), or this is not a client port"
+        )
+        status.fail("connection_lost", why if tls is None else f"{why}, {_OR_REVOKED}")
     else:
-        full = "the server has too many connections (maxClientCnxns, maxCnxns)"
-        cause = full if what == _CLOSED else "the server is hung"
-        status.error = f"{what}: {cause}, or this is not a client port"
-        if tls is not None and what == _CLOSED:
-            status.error += f", {_OR_REVOKED}"
-        status.certain = False
+        why = "no response in time: the server is hung, or this is not a client port"
+        status.fail("no_answer", why)
 
 
 def _is_final(error: OSError) -> bool:
@@ -256,21 +280,26 @@ def _is_final(error: OSError) -> bool:
     return any(text in (getattr(error, "reason", "") or "") for text in (_NO_TLS, "ALERT"))
 
 
-def _failure(error: OSError) -> str:
+def _failure(error: OSError) -> Reason:
     if isinstance(error, ssl.SSLCertVerificationError):
         dated = any(text in error.verify_message for text in ("expired", "not yet valid"))
         clock = time.strftime(
             " at %Y-%m-%d %H:%M UTC, according to this host's clock", time.gmtime()
         )
-        return f"the server's certificate was rejected: {error.verify_message}{clock * dated}"
+        text = f"the server's certificate was rejected: {error.verify_message}{clock * dated}"
+        return Reason("untrusted", text)
     if why := _OWN_CERTIFICATE.get((getattr(error, "reason", "") or "").partition("_ALERT_")[2]):
-        return f"the server rejected this client's certificate: {why}; {_SEE_LOG}"
+        text = f"the server rejected this client's certificate: {why}; {_SEE_LOG}"
+        return Reason("certificate_rejected", text)
     if isinstance(error, ssl.SSLEOFError):
         no_tls = "this port does not use TLS (try without --ca)"
-        return f"the server closed the connection: {no_tls}, the server is full, {_OR_REVOKED}"
+        text = f"the server closed the connection: {no_tls}, the server is full, {_OR_REVOKED}"
+        return Reason("connection_lost", text)
     if getattr(error, "reason", "") == _NO_TLS:
-        return "this port does not use TLS, or the server closed the connection: try without --ca"
-    return str(error.strerror or error)
+        text = "this port does not use TLS, or the server closed the connection: try without --ca"
+        return Reason("wrong_port", text)
+    code = "wrong_host" if isinstance(error, WrongHost) else "no_connection"
+    return Reason(code, str(error.strerror or error))
 
 
 def _hindrance(srvr: str, facts: Mapping[str, Any]) -> Reason:

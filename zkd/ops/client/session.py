@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from zkd.base.errors import OperatorError
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.protocol import Err, Op, WatcherType
+from zkd.base.jute.protocol import NO_SPACE, Err, Op, WatcherType
 from zkd.ops.client import connection, login
 from zkd.ops.client import requests as rq
 from zkd.ops.client.addresses import address_of, split
@@ -64,6 +64,12 @@ WATCHES_BATCH = 200
 """The number of watches of each kind in one setWatches2, which must not exceed `jute.maxbuffer`."""
 
 
+_ERROR_NAMES = {
+    **{number: name.lower() for name, number in vars(Err).items() if name.isupper()},
+    NO_SPACE: "tree_full",
+}
+
+
 class ZkError(Exception):
     """The server's refusal of one request: its error code, and the path it was about."""
 
@@ -71,6 +77,11 @@ class ZkError(Exception):
         super().__init__(code, path)
         self.code = code
         self.path = path
+
+    @property
+    def name(self) -> str:
+        """The refusal as an OperatorError's code, such as `no_node`; empty if it is unknown."""
+        return _ERROR_NAMES.get(self.code, "")
 
 
 class NotLoggedIn(ZkError):
@@ -459,5 +470,10 @@ def _parsed(hosts: str) -> tuple[list[tuple[str, int]], str]:
     servers, chroot = split(hosts)
     names = [name for name in chroot.split("/") if name]
     if {".", ".."} & {*names}:
-        raise OperatorError("the chroot is a relative path", hosts, "specify HOST:PORT/CHROOT")
+        raise OperatorError(
+            "the chroot is a relative path",
+            hosts,
+            "specify HOST:PORT/CHROOT",
+            code="invalid_address",
+        )
     return list(map(address_of, servers)), "".join(f"/{name}" for name in names)

@@ -108,7 +108,12 @@ class Target(Access):
         if port == -1:
             has_plain = stated.plain[1] != -1
             mend = "omit --ca and --cert" if has_plain else "specify --ca, or the server's CONFIG"
-            raise OperatorError("the server has no such client port", str(config.data_dir), mend)
+            raise OperatorError(
+                "the server has no such client port",
+                str(config.data_dir),
+                mend,
+                code="no_client_port",
+            )
         host = "localhost" if host in addresses.ANY_HOST else host
         listeners.require_own(config, host, port)  # a container's server states its port there
         return addresses.joined(host, port)
@@ -132,12 +137,16 @@ class Target(Access):
         if sockets:
             what = "several servers of the profile are running on this host"
             raise OperatorError(
-                what, str(self._profile.path), "specify HOST:PORT or the CONFIG of one server"
+                what,
+                str(self._profile.path),
+                "specify HOST:PORT or the CONFIG of one server",
+                code="server_ambiguous",
             )
         raise OperatorError(
             "no server of the profile is running on this host, or this user cannot access it",
             str(self._profile.path),
             "run the command on a server's host, as the server's user or as root",
+            code="not_running",
         )
 
     def _sockets_in_profile(self) -> set[Path]:
@@ -174,6 +183,7 @@ class Target(Access):
                 "this command needs a server's files, but the profile contains only addresses",
                 str(self._profile.path),
                 "run it on a server's host, or specify that server's CONFIG",
+                code="config_required",
             )
         return file, directories
 
@@ -186,7 +196,9 @@ class Target(Access):
         if self.given is not None and path is None:
             if ":" not in self.given and not addresses.is_host(self.given):
                 mend = "specify the server's CONFIG, its data directory, or HOST:PORT"
-                raise OperatorError("there is no such file or directory", self.given, mend)
+                raise OperatorError(
+                    "there is no such file or directory", self.given, mend, code="not_found"
+                )
             directories = _directories_at(self.sockets)
         elif path is not None and (self.given is None or os.path.isdir(path)):  # noqa: PTH112
             with leaving_no_trace():
@@ -203,7 +215,9 @@ class Target(Access):
         file = self.source[0] if self.given is None else Path(self.given)
         if file is None or is_address or file.is_dir():
             what = "this command requires the server's configuration file"
-            raise OperatorError(what, self.given or "", "specify the server's CONFIG")
+            raise OperatorError(
+                what, self.given or "", "specify the server's CONFIG", code="config_required"
+            )
         return file
 
     def _default_source(self) -> tuple[Path | None, Mapping[str, str]]:
@@ -224,6 +238,7 @@ class Target(Access):
                 f"the profile does not list the server of {service}",
                 str(profile.path),
                 "this command must run on a server's host: run it there, or specify a CONFIG",
+                code="server_not_in_profile",
             )
         return None, {}
 
@@ -235,7 +250,10 @@ class Target(Access):
         file = self.source[0]
         if file is not None and not self.is_named and self._profile.config is None:
             raise OperatorError(
-                f"{_ALTERS} default to the service", "", f"specify {file} as CONFIG"
+                f"{_ALTERS} default to the service",
+                "",
+                f"specify {file} as CONFIG",
+                code="config_required",
             )
         return self.files
 
@@ -245,7 +263,12 @@ class Target(Access):
         directories = self.source_if_any[1]
         if self.path is None and "dataDir" in directories:
             mend = f"specify the server's CONFIG, or --data {directories['dataDir']}"
-            raise OperatorError(f"{_ALTERS} find a server by its address", self.given or "", mend)
+            raise OperatorError(
+                f"{_ALTERS} find a server by its address",
+                self.given or "",
+                mend,
+                code="config_required",
+            )
 
     @property
     def files_to_fill(self) -> Config:

@@ -52,7 +52,12 @@ _PHRASES = {
 
 
 class NotSent(Exception):
-    """A request that the client does not send. The message has zkCli's words."""
+    """A request that the client does not send. The message has zkCli's words where zkCli has the
+    same check. `code` is like the code of an OperatorError."""
+
+    def __init__(self, message: str, *, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class Tolerated(NotSent):
@@ -91,14 +96,14 @@ def code_name(code: int) -> str:
 def check_path(path: str) -> str:
     """Return the path if it is valid. Raises NotSent in the words of PathUtils.validatePath."""
     if not path:
-        raise NotSent("Path length must be > 0")
+        raise NotSent("Path length must be > 0", code="invalid_path")
     if path[0] != "/":
-        raise NotSent("Path must start with / character")
+        raise NotSent("Path must start with / character", code="invalid_path")
     if is_valid(path):
         return path
     if path[-1] == "/":
-        raise NotSent("Path must not end with / character")
-    raise NotSent(f'Invalid path string "{path}" caused by {_fault(path)}')
+        raise NotSent("Path must not end with / character", code="invalid_path")
+    raise NotSent(f'Invalid path string "{path}" caused by {_fault(path)}', code="invalid_path")
 
 
 def checked(path: str) -> str:
@@ -106,7 +111,9 @@ def checked(path: str) -> str:
     try:
         return check_path(path)
     except NotSent as error:
-        raise OperatorError(str(error), path, "specify a path such as /app") from None
+        raise OperatorError(
+            str(error), path, "specify a path such as /app", code="invalid_path"
+        ) from None
 
 
 def _fault(path: str) -> str:

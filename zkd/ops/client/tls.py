@@ -84,7 +84,7 @@ class Tls:
                 load_identity(self.context, own)
         except OperatorError as error:
             mend = "run the command as the server's user, or specify --profile, or --ca and --cert"
-            raise OperatorError(error.what, error.where, mend) from None
+            raise OperatorError(error.what, error.where, mend, code=error.code) from None
 
     def expect(self, host: str, port: int, names: Iterable[str]) -> None:
         """Also accept these names at an address: the names in the member's server line."""
@@ -131,7 +131,7 @@ def _load(load: Callable[[str], None], file: str, mend: str) -> bytes:
             load(copy)
     except OSError as error:
         what = f"TLS cannot use these files: {error.strerror or error}"
-        raise OperatorError(what, file, mend) from None
+        raise OperatorError(what, file, mend, code="invalid_store") from None
     return pem
 
 

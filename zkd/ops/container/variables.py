@@ -101,18 +101,24 @@ def server_id(environ: Mapping[str, str], hostname: str | None = None) -> GivenK
                 "this variable and --id-from-hostname both set the server ID",
                 name,
                 "remove one of them",
+                code="conflicting_keys",
             )
         ordinal = re.fullmatch(r".*-([0-9]+)", hostname.partition(".")[0])
         if ordinal is None:
             mend = "use a StatefulSet, or set ZOO_MY_ID instead of --id-from-hostname"
-            raise OperatorError("the host name does not end in a number like zkd-0", hostname, mend)
+            raise OperatorError(
+                "the host name does not end in a number like zkd-0",
+                hostname,
+                mend,
+                code="invalid_myid",
+            )
         return GivenKey("myid", str(int(ordinal[1]) + 1), f"the host name {hostname}")
     if name is None:
         return None
     text = value_of(environ, name)
     if not re.fullmatch(r"[0-9]{1,18}", text):
         mend = "specify the N of this server's server.N entry"
-        raise OperatorError(f"{text!r} is not a valid server ID", name, mend)
+        raise OperatorError(f"{text!r} is not a valid server ID", name, mend, code="invalid_myid")
     return GivenKey("myid", str(int(text)), name)
 
 
@@ -186,7 +192,9 @@ def is_on(environ: Mapping[str, str], name: str) -> bool:
     """Whether a switch is on. Raises OperatorError for a value that is not a truth value."""
     text = value_of(environ, name) or "false"
     if text.lower() not in _TRUTH:
-        raise OperatorError(f"{text!r} is neither true nor false", name, "write true or false")
+        raise OperatorError(
+            f"{text!r} is neither true nor false", name, "write true or false", code="invalid_value"
+        )
     return _TRUTH[text.lower()]
 
 
@@ -210,7 +218,9 @@ def _pairs(environ: Mapping[str, str], variable: str, form: str) -> Iterator[Giv
                 "separate entries with spaces; a value that contains spaces requires a mounted "
                 "zoo.cfg"
             )
-            raise OperatorError(f"entry {number} is not {form}", variable, mend)
+            raise OperatorError(
+                f"entry {number} is not {form}", variable, mend, code="invalid_syntax"
+            )
         yield GivenKey(pair[1], pair[2], variable)
 
 
@@ -227,7 +237,10 @@ def _servers(environ: Mapping[str, str]) -> Iterator[GivenKey]:
     for key in given:
         if key.name in seen:
             raise OperatorError(
-                f"{key.name} appears twice", variable, "give each server its own ID"
+                f"{key.name} appears twice",
+                variable,
+                "give each server its own ID",
+                code="duplicate_key",
             )
         seen.add(key.name)
         yield key
@@ -237,7 +250,9 @@ def _numbered(word: str, number: int) -> GivenKey:
     server = _UNNUMBERED.fullmatch(word)
     if server is None:
         mend = "write server.1=zk1:2888:3888;2181 server.2=..., or zk1:2888:3888,zk2:2888:3888,..."
-        raise OperatorError(f"{word!r} is not a valid server address", "ZOO_SERVERS", mend)
+        raise OperatorError(
+            f"{word!r} is not a valid server address", "ZOO_SERVERS", mend, code="invalid_address"
+        )
     return GivenKey(f"server.{server['id'] or number}", server["line"], "ZOO_SERVERS")
 
 
@@ -254,7 +269,12 @@ def read_flags(variable: str) -> dict[str, str]:
         words += [(word, name) for word in value_of(os.environ, name).split()]
     for word, name in words:
         if word.startswith("@"):
-            raise OperatorError("zkd reads no file of Java options", name, "list the options here")
+            raise OperatorError(
+                "zkd reads no file of Java options",
+                name,
+                "list the options here",
+                code="unsupported",
+            )
     flags = flags_in(words)
     options = {name: flag.text for name, flag in merged(flags).items()}
     if krb5_conf := options.pop("java.security.krb5.conf", ""):

@@ -22,6 +22,7 @@ from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import named_files
 from zkd.plugins.loader import required_auth
 from zkd.telemetry.status.problems import CRITICAL, Problem, problems
+from zkd.telemetry.status.reasons import Reason
 
 LOOK_AGAIN_S: Final = 0.2
 _FAULTS: Final = frozenset(
@@ -67,7 +68,7 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
             inquired.symptoms = replace(
                 inquired.symptoms, metrics=seen.metrics, events=seen.events, time_ms=seen.time_ms
             )
-            inquired.facts["problems"] = list(map(str, problems(inquired.symptoms)))
+            inquired.list_problems()
     return statuses
 
 
@@ -75,14 +76,14 @@ def _takes_all_writes(status: ServerStatus) -> bool:
     return status.usable and all(one.code != "tree_full" for one in problems(status.symptoms))
 
 
-def faults_of(status: ServerStatus) -> list[str]:
+def faults_of(status: ServerStatus) -> list[Reason]:
     """Return why a server takes no writes, and its problems that are faults."""
     faults = [
-        str(problem)
+        Reason(problem.code, str(problem))
         for problem in (*problems(status.symptoms), *status.reported)
         if problem.code in _FAULTS or (problem.code, problem.severity) == ("files_low", CRITICAL)
     ]
-    return [status.error, *faults] if status.error else faults
+    return [Reason(status.code, status.error), *faults] if status.error else faults
 
 
 def local_files(target: Target) -> Config | None:
@@ -111,6 +112,7 @@ def file_object(exposure: exposures.Exposure) -> dict[str, object]:
         "what": exposure.what,
         "mend": exposure.command,
         "starts": exposure.starts,
+        "code": exposure.code,
     }
 
 
@@ -183,4 +185,4 @@ def _add(status: ServerStatus, reported: list[Problem]) -> None:
         known |= _OF_SERVICE
     status.reported = [problem for problem in reported if problem.code not in known]
     if status.reported:
-        status.facts["problems"] = [*status.facts.get("problems", ()), *map(str, status.reported)]
+        status.list_problems()

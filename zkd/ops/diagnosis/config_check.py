@@ -38,7 +38,7 @@ def examine_here(
     try:
         check_required(examined.raw)
     except OperatorError as error:  # a plugin that the file names is missing
-        finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend)
+        finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend, error.code)
         return replace(examined, config=None, findings=(*examined.findings, finding))
     plugins = check_plugins(config.raw)
     placed = (
@@ -47,7 +47,8 @@ def examine_here(
     )
     findings = [*examined.findings, *placed, *memory.findings(config)]
     for shut in closed_files(config, plugins.files):
-        findings += [Finding(Level.ERROR, "permissions", shut.what, str(shut.path), shut.command)]
+        fields = shut.what, str(shut.path), shut.command, shut.code
+        findings.append(Finding(Level.ERROR, "permissions", *fields))
     findings += [*loopback_findings(config), *strictness_findings(config)]
     if measured and config.distributed:
         findings += advise(config, _measure(config))
@@ -108,7 +109,7 @@ def loopback_findings(
             "the other members cannot connect to this server"
         )
         mend = "set quorumListenOnAllIPs=true, or correct the address in this line or /etc/hosts"
-        yield Finding(Level.WARNING, key, what, str(config.source or ""), mend)
+        yield Finding(Level.WARNING, key, what, str(config.source or ""), mend, "loopback_address")
 
 
 def _is_loopback(address: str) -> bool:
@@ -137,7 +138,9 @@ def _lists(tls_set: Set) -> Iterator[Finding]:
 
     for fault in coverage.Coverage(tls_set).findings(authority.now()):
         level = Level.ERROR if fault.wrong else Level.WARNING
-        yield Finding(level, f"{tls_set.prefix}crl", fault.what, fault.where, fault.mend)
+        yield Finding(
+            level, f"{tls_set.prefix}crl", fault.what, fault.where, fault.mend, fault.code
+        )
 
 
 def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
@@ -155,7 +158,7 @@ def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
     for own in examine.certificates(stores.read_identity(store)[0])[:1]:
         for fault in examine.misnamed(own, store.path, tls_set):
             what = f"other members cannot connect to server.{config.my_id} with TLS: {fault.what}"
-            yield Finding(level, f"{store.key}.location", what, fault.where, fault.mend)
+            yield Finding(level, f"{store.key}.location", what, fault.where, fault.mend, fault.code)
 
 
 def _anchors(tls_set: Set) -> Iterator[Finding]:
@@ -167,9 +170,9 @@ def _anchors(tls_set: Set) -> Iterator[Finding]:
         return
     trusted = examine.anchors(tls_set.settings, tls_set.prefix)
     for fault in examine.weak_anchors(trusted, path):
-        yield Finding(Level.WARNING, key, fault.what, fault.where, fault.mend)
+        yield Finding(Level.WARNING, key, fault.what, fault.where, fault.mend, fault.code)
     now = authority.now()
     if expired := [ca for ca in trusted if ca.not_valid_after_utc <= now]:
         what = f"zkd refuses the peers of an expired CA: {examine.subjects(expired)}"
         mend = "renew or remove the certificate; no setting relaxes this"
-        yield Finding(Level.WARNING, key, what, str(path), mend)
+        yield Finding(Level.WARNING, key, what, str(path), mend, "expired")

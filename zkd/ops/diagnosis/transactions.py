@@ -169,7 +169,10 @@ def opened_log(target: Target) -> Iterator[ScannedLog]:
             yield log
     except (apsw.Error, UnicodeDecodeError) as error:
         raise OperatorError(
-            f"the log cannot be read: {error}", str(target.path or ""), "see `zkd check`"
+            f"the log cannot be read: {error}",
+            str(target.path or ""),
+            "see `zkd check`",
+            code="cannot_open",
         ) from error
 
 
@@ -186,13 +189,17 @@ def _opened(target: Target) -> ScannedLog:
             return ApacheLog([given])
         if head.startswith(SNAPSHOT_MAGIC):
             raise OperatorError(
-                "this is a snapshot, not a log", str(given), f"see `zkd snapshot dump {given}`"
+                "this is a snapshot, not a log",
+                str(given),
+                f"see `zkd snapshot dump {given}`",
+                code="unknown_format",
             )
         if is_binary(given):
             raise OperatorError(
                 "this is neither a transaction log nor a configuration",
                 str(given),
                 f"specify the server's CONFIG, its {LOG_NAME}, or an Apache ZooKeeper log.* file",
+                code="unknown_format",
             )
     return _in_directory(target.files.data_log_dir)
 
@@ -208,6 +215,7 @@ def _in_directory(directory: Path) -> ScannedLog:
         f"there is no transaction log: neither {LOG_NAME} nor {FOLDER}/log.*",
         str(directory),
         "specify the server's CONFIG, its dataLogDir, or a log file",
+        code="log_missing",
     )
 
 

@@ -27,6 +27,8 @@ KEPT_EVERY: Final = 128
 class PortsUnknown(OperatorError):
     """A CONFIG does not say at which client ports the other members are."""
 
+    code = "client_ports_unknown"
+
 
 @dataclass(slots=True)
 class Digests:

@@ -1,7 +1,7 @@
 """Computes an ensemble's next configuration when servers join, leave or change role. Pure.
 
-A mistake is a ValueError with a sentence. `refusals` says why running servers could not bear the
-change.
+A mistake in the command raises OperatorError, and an invalid server line or membership raises
+ValueError. `refusals` says why a change is not safe for the running servers.
 """
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 
 from zkd.base.addresses import WILDCARDS
+from zkd.base.errors import OperatorError
 from zkd.config import dynamic_files, properties
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import OBSERVER, PARTICIPANT, Endpoint, Membership, ServerLine, parse_server
 from zkd.ops.client.addresses import ANY_HOST
 from zkd.ops.ensemble.strength import strength_of
+from zkd.telemetry.status.reasons import Reason
 from zkd.zab.quorum import verifier_of
 
 _PORT_AS_ROLE = re.compile(r":\d+:\d+(:)\d+$")
@@ -83,14 +85,19 @@ def read_line(text: str, client_port: int | None, sid: int | None = None) -> Ser
     head, equals, value = text.partition("=")
     if not equals:
         if sid is None:
-            raise ValueError(f"'{text}' has no server ID: use N=HOST:QUORUM_PORT:ELECTION_PORT")
+            raise OperatorError(
+                f"'{text}' has no server ID: use N=HOST:QUORUM_PORT:ELECTION_PORT",
+                code="invalid_syntax",
+            )
         head, value = str(sid), text
     number = head.strip().removeprefix("server.")
     if not (number.isascii() and number.isdigit()) or int(number) > 255:
-        raise ValueError(f"'{number}' is not a server ID (0 to 255)")
+        raise OperatorError(f"'{number}' is not a server ID (0 to 255)", code="invalid_value")
     if wrong := _PORT_AS_ROLE.search(value):
         right = f"{value[: wrong.start(1)]};{value[wrong.end(1) :]}"
-        raise ValueError(f"unexpected semicolon before the client port: '{right}'")
+        raise OperatorError(
+            f"unexpected semicolon before the client port: '{right}'", code="invalid_syntax"
+        )
     line = parse_server(int(number), value.strip())
     return with_client_port(line, client_port)
 
@@ -107,9 +114,10 @@ def add(before: Membership, lines: Sequence[ServerLine], place: Grouping) -> Mem
     _once([line.id for line in lines])
     for line in lines:
         if line.id in before.servers:
-            raise ValueError(
+            raise OperatorError(
                 f"server {line.id} already exists ({before.servers[line.id]}): choose another ID, "
-                f"or use `zkd ensemble replace {line.id}`"
+                f"or use `zkd ensemble replace {line.id}`",
+                code="member_exists",
             )
     return _change(before, lines, (), place)
 
@@ -126,21 +134,26 @@ def substitute(before: Membership, sid: int, line: ServerLine, place: Grouping) 
     """Another server in the place of a member or, with the number of this one, its new ports."""
     old = _known(before, sid)
     if moves(before, sid, line):
-        raise ValueError(
+        raise OperatorError(
             f"a server on another host can use the ID {sid} only after server {sid} has been "
-            "removed: add --write FILE, or give the new server a different ID"
+            "removed: add --write FILE, or give the new server a different ID",
+            code="member_exists",
         )
     if line.id != sid and line.id in before.servers:
-        raise ValueError(f"server {line.id} already exists: {before.servers[line.id]}")
+        raise OperatorError(
+            f"server {line.id} already exists: {before.servers[line.id]}", code="member_exists"
+        )
     if str(line) == str(old):
-        raise ValueError(
+        raise OperatorError(
             f"the server.{sid} line would not change. A new machine with the same host name and "
-            "server ID needs no reconfiguration: just start it"
+            "server ID needs no reconfiguration: just start it",
+            code="no_change",
         )
     if line.id == sid and str(as_listed(line, before)) == str(old):
-        raise ValueError(
+        raise OperatorError(
             "the server lines of this ensemble have no TLS ports: set secureClientPort in the "
-            f"zoo.cfg of server {sid}, and restart that server"
+            f"zoo.cfg of server {sid}, and restart that server",
+            code="no_change",
         )
     return _change(before, [line], () if line.id == sid else (sid,), _place_of(before, sid, place))
 
@@ -180,8 +193,9 @@ def give_role(
     """Return the change by which a member gets or loses its vote."""
     line = _known(before, sid)
     if line.role == role:
-        raise ValueError(
-            f"server {sid} is already {'a voter' if role == PARTICIPANT else 'an observer'}"
+        raise OperatorError(
+            f"server {sid} is already {'a voter' if role == PARTICIPANT else 'an observer'}",
+            code="no_change",
         )
     return _change(before, [with_client_port(replace(line, role=role), client_port)], (), place)
 
@@ -189,13 +203,15 @@ def give_role(
 def _once(sids: Sequence[int]) -> None:
     for sid in sids:
         if sids.count(sid) > 1:
-            raise ValueError(f"server {sid} is specified twice")
+            raise OperatorError(f"server {sid} is specified twice", code="duplicate_name")
 
 
 def _known(before: Membership, sid: int) -> ServerLine:
     if sid not in before.servers:
         known = ", ".join(map(str, sorted(before.servers)))
-        raise ValueError(f"there is no server {sid}: the members are {known}")
+        raise OperatorError(
+            f"there is no server {sid}: the members are {known}", code="no_such_member"
+        )
     return before.servers[sid]
 
 
@@ -209,7 +225,9 @@ def _change(
     if before.groups or before.weights:
         lines = _lines(_with_groups(before, listed, leaving, place))
     elif place != Grouping():
-        raise ValueError("this ensemble has no groups: omit --group and --weight")
+        raise OperatorError(
+            "this ensemble has no groups: omit --group and --weight", code="conflicting_keys"
+        )
     elif _needs_all_lines(before, joining):
         servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}
         lines = _lines(Membership(servers | {line.id: line for line in listed}))
@@ -226,8 +244,9 @@ def _check_ports(line: ServerLine) -> None:
     }
     for address in line.addresses:
         if shared := clients & {address.quorum_port, address.election_port}:
-            raise ValueError(
-                f"server {line.id} uses port {min(shared)} both for clients and for other servers"
+            raise OperatorError(
+                f"server {line.id} uses port {min(shared)} both for clients and for other servers",
+                code="duplicate_port",
             )
 
 
@@ -243,7 +262,10 @@ def _with_groups(
         if line.role == PARTICIPANT and not any(line.id in ids for ids in groups.values()):
             if place.group is None:
                 known = ", ".join(map(str, sorted(groups)))
-                raise ValueError(f"specify --group for server {line.id}: the groups are {known}")
+                raise OperatorError(
+                    f"specify --group for server {line.id}: the groups are {known}",
+                    code="missing_key",
+                )
             groups.setdefault(place.group, []).append(line.id)
         if place.weight is not None:
             weights[line.id] = place.weight
@@ -258,7 +280,7 @@ def _with_groups(
 
 def refusals(
     change: MembershipChange, running: AbstractSet[int], unasked: AbstractSet[int] = frozenset()
-) -> Iterator[str]:
+) -> Iterator[Reason]:
     """Why a change would lose the quorum, each reason a sentence with the way out. `running`: the
     servers, new ones too, that serve and are up to date. `unasked`: the members whose client
     address is unknown."""
@@ -266,36 +288,54 @@ def refusals(
     gone, left = before.voters - after.voters, before.voters & after.voters
     if len(gone) > 1 and not before.contains_quorum(left):
         yield (
-            f"{len(gone)} of {len(before.voters)} voters would be removed at once, and the rest "
-            "are not a quorum: change one at a time"
+            Reason(
+                "quorum_removed",
+                f"{len(gone)} of {len(before.voters)} voters would be removed at once, and the "
+                "rest are not a quorum: change one at a time",
+            )
         )
     if after.contains_quorum(running & after.voters):
         return
     if after.contains_quorum((running | unasked) & after.voters):
         unknown = ", ".join(map(str, sorted(after.voters & unasked)))
         yield (
-            "cannot tell whether the new voters have a quorum, because the client ports of these "
-            f"servers are unknown: {unknown}. Specify the addresses of all members with -s"
+            Reason(
+                "client_ports_unknown",
+                "cannot tell whether the new voters have a quorum, because the client ports of "
+                f"these servers are unknown: {unknown}. Specify the addresses of all members with "
+                "-s",
+            )
         )
     else:
         missing = ", ".join(map(str, sorted(after.voters - running - unasked)))
         yield (
-            "the new voters would have no quorum, because these servers are not serving or not up "
-            f"to date: {missing}. Start or remove them first"
+            Reason(
+                "no_quorum",
+                "the new voters would have no quorum, because these servers are not serving or "
+                f"not up to date: {missing}. Start or remove them first",
+            )
         )
 
 
-def remarks(change: MembershipChange) -> Iterator[str]:
+def remarks(change: MembershipChange) -> Iterator[Reason]:
     """Yield a warning for a change that is allowed but may not be intended."""
     if change.successor is not None:
         sid = change.successor[0].id
-        yield f"server {sid} is already down, so removing it does not reduce fault tolerance"
+        yield Reason(
+            "member_down",
+            f"server {sid} is already down, so removing it does not reduce fault tolerance",
+        )
         return
     before, after = strength_of(change.before), strength_of(change.after)
     if after.spare < before.spare:
-        yield f"fault tolerance drops from {before.spare} to {after.spare}"
+        yield Reason(
+            "tolerance_lower", f"fault tolerance drops from {before.spare} to {after.spare}"
+        )
     elif after.voters > before.voters and after.spare == before.spare:
-        yield f"{after.voters} voters tolerate no more failures than {before.voters}; add one more"
+        yield Reason(
+            "tolerance_unchanged",
+            f"{after.voters} voters tolerate no more failures than {before.voters}; add one more",
+        )
 
 
 # -- the configuration with which a new server starts before it is a member ------------------------

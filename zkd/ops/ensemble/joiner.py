@@ -16,6 +16,8 @@ from zkd.config.servers import PeerAddress, ServerLine
 from zkd.ops.client.access import Access
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_alone
+from zkd.ops.reasons import reason_lists
+from zkd.telemetry.status.reasons import Reason
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
 
@@ -56,24 +58,29 @@ class Joiner:
                 }
                 for reached in self.reached
             ],
-            "faults": list(faults(self)),
+            **reason_lists("faults", list(faults(self))),
         }
 
 
-def faults(joiner: Joiner) -> Iterator[str]:
+def faults(joiner: Joiner) -> Iterator[Reason]:
     """Yield the reasons why a server cannot join, each with its remedy. Pure."""
     number, member = joiner.line.id, joiner.member
     for reached in joiner.reached:
         if reached.unknown:
-            yield f"cannot resolve {reached.address.host}: {reached.unknown}"
+            yield Reason(
+                "unknown_host", f"cannot resolve {reached.address.host}: {reached.unknown}"
+            )
         elif reached.election != OPEN:
             yield _no_election_port(number, reached)
         elif reached.quorum == OPEN and member.mode != "leader":
             yield (
-                f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
-                "quorum port is open only on the leader: specify the quorum port of server "
-                f"{number} first, "
-                "then its election port"
+                Reason(
+                    "ports_swapped",
+                    f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
+                    "quorum port is open only on the leader: specify the quorum port of server "
+                    f"{number} first, "
+                    "then its election port",
+                )
             )
     if any(reached.unknown for reached in joiner.reached):
         return
@@ -81,51 +88,61 @@ def faults(joiner: Joiner) -> Iterator[str]:
         yield _does_not_serve(joiner)
     elif member.lag:
         lag = plural(member.lag, "transaction")
-        yield f"server {number} is {lag} behind the leader: try again later"
+        yield Reason(
+            "member_behind", f"server {number} is {lag} behind the leader: try again later"
+        )
 
 
-def still_there(old: ServerLine, timeout_s: float) -> Iterator[str]:
+def still_there(old: ServerLine, timeout_s: float) -> Iterator[Reason]:
     """Yield a refusal if a member still runs whose number another server is to get."""
     for address in old.addresses:
         if reach(address, timeout_s).election == OPEN:
             yield (
-                f"server {old.id} is still running: port {address.election_port} of {address.host} "
-                "is open. Stop it permanently first, because two servers with the same ID "
-                "interfere with each other"
+                Reason(
+                    "server_running",
+                    f"server {old.id} is still running: port {address.election_port} of "
+                    f"{address.host} is open. Stop it permanently first, because two servers with "
+                    "the same ID interfere with each other",
+                )
             )
 
 
-def _does_not_serve(joiner: Joiner) -> str:
+def _does_not_serve(joiner: Joiner) -> Reason:
     number, member = joiner.line.id, joiner.member
     place, error = member.status.server, member.status.error or ""
     if (other := member.status.other_id) is not None:
-        return (
+        return Reason(
+            "other_server",
             f"server {other} responds at {place}, not server {number}: specify the client port of "
-            f"server {number} after a semicolon, or correct that server's myid file"
+            f"server {number} after a semicolon, or correct that server's myid file",
         )
     if not member.waits:
         runs = any(reached.election == OPEN for reached in joiner.reached)
-        return (
+        return Reason(
+            member.status.code,
             f"server {number} is not serving at {place}: {error}. Start it first, with server "
             "lines for itself and all members in its configuration"
-            + ("; if it is running, specify its client port after a semicolon" if runs else "")
+            + ("; if it is running, specify its client port after a semicolon" if runs else ""),
         )
     head = f"server {number} is running at {place}, but is not serving"
     code, reason = member.status.hindrance
     if code == "synchronizing":
-        return f"{head} yet: {reason}. Try again later"
+        return Reason("synchronizing", f"{head} yet: {reason}. Try again later")
     if code == "no_leader":
-        return f"{head}: it cannot find a leader. Its configuration must list all members"
+        return Reason(
+            "no_leader", f"{head}: it cannot find a leader. Its configuration must list all members"
+        )
     if reason:
-        return f"{head}: {reason}"
-    return (
+        return Reason("not_serving", f"{head}: {reason}")
+    return Reason(
+        "not_serving",
         f"{head}; see its log for the reason. If its accepted epoch is higher than the leader's, "
         "it has data from another ensemble: stop it, move version-2 out of its dataDir, and start "
-        "it again"
+        "it again",
     )
 
 
-def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
+def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[Reason]:
     """Yield a refusal for each new port of a member that is already in use."""
     own = {
         port for address in old.addresses for port in (address.quorum_port, address.election_port)
@@ -133,22 +150,25 @@ def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
     for address in new.addresses:
         for port in (address.quorum_port, address.election_port):
             if port not in own and _state(address.host, port, timeout_s) == OPEN:
-                yield f"port {port} of {address.host} is already in use"
+                yield Reason("port_in_use", f"port {port} of {address.host} is already in use")
 
 
-def _no_election_port(number: int, reached: Reached) -> str:
+def _no_election_port(number: int, reached: Reached) -> Reason:
     host, port = reached.address.host, reached.address.election_port
     if reached.quorum == OPEN:
-        return (
+        return Reason(
+            "ports_swapped",
             f"the quorum port and the election port of server {number} are swapped: "
-            f"{reached.address.quorum_port} is open, {port} is not"
+            f"{reached.address.quorum_port} is open, {port} is not",
         )
     if reached.election == CLOSED:
-        return (
-            f"nothing is listening on election port {port} of {host}: is server {number} running?"
+        return Reason(
+            "port_closed",
+            f"nothing is listening on election port {port} of {host}: is server {number} running?",
         )
-    return (
-        f"port {port} of {host} does not respond: it is blocked by a firewall, or the host is down"
+    return Reason(
+        "port_silent",
+        f"port {port} of {host} does not respond: it is blocked by a firewall, or the host is down",
     )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator
 from zkd.base.units import plural
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import needed
+from zkd.telemetry.status.reasons import Reason
 
 
 def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
@@ -23,20 +24,23 @@ def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
     )
 
 
-def hindrances(ensemble: Survey) -> Iterator[str]:
+def hindrances(ensemble: Survey) -> Iterator[Reason]:
     """Why no member may be stopped now, each reason a sentence that names the server."""
     if len(ensemble.leaders) > 1:
         names = " and ".join(leader.name for leader in ensemble.leaders)
-        yield f"{names} are leaders at the same time"
+        yield Reason("several_leaders", f"{names} are leaders at the same time")
     for member in ensemble.members:
         if member.status.other_id is not None:
-            yield f"{member.name} was not queried: {member.status.error}"
+            yield Reason("other_server", f"{member.name} was not queried: {member.status.error}")
         elif not member.status.usable:
-            yield f"{member.name} is not serving: {member.status.error}"
+            yield Reason("not_serving", f"{member.name} is not serving: {member.status.error}")
         elif member.lag is None:
-            yield f"{member.name} is not following a reachable leader"
+            yield Reason("no_leader", f"{member.name} is not following a reachable leader")
         elif member.lag:
-            yield f"{member.name} is {plural(member.lag, 'transaction')} behind the leader"
+            yield Reason(
+                "member_behind",
+                f"{member.name} is {plural(member.lag, 'transaction')} behind the leader",
+            )
 
 
 def irreplaceable(ensemble: Survey, members: Collection[MemberInfo]) -> list[MemberInfo]:

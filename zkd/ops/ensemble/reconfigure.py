@@ -27,6 +27,8 @@ from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.order import hindrances
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import CONFIG_NODE, membership_at, survey
+from zkd.ops.reasons import reason_lists
+from zkd.telemetry.status.reasons import Reason
 
 Make = Callable[[Membership, int | None], MembershipChange]
 """The change of a configuration; the number is the members' client port without TLS, if any."""
@@ -66,7 +68,7 @@ class ChangePlan:
     ensemble: Survey
     change: MembershipChange
     joiners: list[Joiner] = field(default_factory=list)
-    refused: list[str] = field(default_factory=list)
+    refused: list[Reason] = field(default_factory=list)
 
     def as_object(self) -> dict[str, Any]:
         before, after = strength_of(self.change.before), strength_of(self.change.after)
@@ -76,8 +78,8 @@ class ChangePlan:
             "may_be_lost_before": before.spare,
             "may_be_lost_after": after.spare,
             "joiners": [joiner.as_object() for joiner in self.joiners],
-            "refused": self.refused,
-            "remarks": list(changes.remarks(self.change)),
+            **reason_lists("refused", self.refused),
+            **reason_lists("remarks", list(changes.remarks(self.change))),
         }
 
 
@@ -88,14 +90,16 @@ def plain_change(
     line may have a port without TLS although no member has one."""
     try:
         change = make(ensemble.membership, plain_port(ensemble, access))
-    except ValueError as error:
-        raise OperatorError(f"nothing was changed: {error}") from None
+    except (OperatorError, ValueError) as error:
+        code = error.code if isinstance(error, OperatorError) else "invalid_membership"
+        raise OperatorError(f"nothing was changed: {error}", code=code) from None
     for line in (*change.joining, *(change.successor or ())[:1]):
         if line.client and not allow_plain and is_tls_only(ensemble, access, line.client.port):
             raise OperatorError(
                 f"nothing was changed: {_opens(line.id, line.client.port)}",
                 f"{line.id}={line}",
                 f"omit the client port, write ;;PORT for a TLS port, or use {ALLOW_PLAIN}",
+                code="plain_port",
             )
     return change
 
@@ -120,7 +124,7 @@ def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) 
             port = plain_port_of(plan.joiners[-1].member)
             if port > 0 and not allow_plain and is_tls_only(ensemble, access, port):
                 mend = f"remove that port from its zoo.cfg or dynamic file, or use {ALLOW_PLAIN}"
-                plan.refused.append(f"{_opens(line.id, port)}: {mend}")
+                plan.refused.append(Reason("plain_port", f"{_opens(line.id, port)}: {mend}"))
         else:
             plan.refused += taken(old, line, access.timeout_s)
     if change.successor is not None:
@@ -149,7 +153,7 @@ def carry_out(plan: ChangePlan, access: Access) -> int:
             return current
         unknown = f"the reconfiguration failed with error {error.code}", "see `zkd ensemble`"
         what, mend = REFUSED.get(error.code, unknown)
-        raise OperatorError(what, hosts, mend) from None
+        raise OperatorError(what, hosts, mend, code=error.name) from None
     text = (data or b"").decode("utf-8", "replace")
     return int(text.rpartition("version=")[2] or "0", 16)
 
@@ -168,7 +172,7 @@ def _version_now(plan: ChangePlan, access: Access) -> int | None:
     return None
 
 
-def wait_for_all(plan: ChangePlan, access: Access) -> list[str]:
+def wait_for_all(plan: ChangePlan, access: Access) -> list[Reason]:
     """Wait until the members serve in their new roles, and return any remaining hindrances."""
     known = [*plan.ensemble.members, *(joiner.member for joiner in plan.joiners)]
     staying = [member.status.server for member in known if member.id in plan.change.after.servers]
@@ -218,9 +222,11 @@ def is_tls_only(ensemble: Survey, access: Access, port: int) -> bool:
 def source_for(file: Path, server: str) -> Path:
     """Return the CONFIG from which `file` is made. Raises OperatorError if it cannot be made."""
     if (source := config_in(server)) is None:
-        raise OperatorError("--write requires a member's CONFIG in -s")
+        raise OperatorError("--write requires a member's CONFIG in -s", code="config_required")
     if file.exists():
-        raise OperatorError("the file already exists", str(file), "choose another name")
+        raise OperatorError(
+            "the file already exists", str(file), "choose another name", code="file_exists"
+        )
     if not os.access(where := file.absolute().parent, os.W_OK):
         raise OperatorError(
             "this directory is not writable", str(where), "choose another directory"

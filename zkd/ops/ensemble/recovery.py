@@ -23,11 +23,13 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import inquire
 from zkd.ops.ensemble.joiner import OPEN, reach
 from zkd.ops.local.server_files import require_folders
+from zkd.ops.reasons import reason_lists
 from zkd.storage.files import DirectoryLock, find_log
 from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.snapshots.separation import recovered
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry.status.reasons import Reason
 from zkd.zab.quorum import verifier_of
 from zkd.zab.zxid import epoch_of
 
@@ -62,7 +64,7 @@ class Losses:
     others: list[int]
     running: list[int]
     held: list[Held]
-    refused: list[str]
+    refused: list[Reason]
 
     def as_object(self) -> dict[str, Any]:
         return {
@@ -70,28 +72,34 @@ class Losses:
             "members": sorted([self.server, *self.others]),
             "running": self.running,
             "held": [held.as_object() for held in self.held],
-            "refused": self.refused,
+            **reason_lists("refused", self.refused),
         }
 
 
 def refusals(
     old: Membership, sid: int, running: Collection[int], own: Held, others: Collection[Held]
-) -> Iterator[str]:
+) -> Iterator[Reason]:
     """Why server `sid` must not begin a new ensemble, each reason a sentence with the way out.
     `running`: the other members that run."""
     together = {sid, *running}
     if verifier_of(old).contains_quorum(together):
         names = ", ".join(map(str, sorted(together)))
         yield (
-            f"servers {names} are a majority of the old ensemble, so no recovery is needed. Start "
-            "this server, and run `zkd ensemble` if they do not start serving. If one of them is "
-            "empty, stop it and run this command again"
+            Reason(
+                "quorum_exists",
+                f"servers {names} are a majority of the old ensemble, so no recovery is needed. "
+                "Start this server, and run `zkd ensemble` if they do not start serving. If one "
+                "of them is empty, stop it and run this command again",
+            )
         )
     for held in others:
         if (held.epoch, held.zxid) > (own.epoch, own.zxid):  # an election would prefer it
             yield (
-                f"{held.place} has newer transactions, up to 0x{held.zxid:x} in epoch "
-                f"{held.epoch}: run this command on that server instead"
+                Reason(
+                    "newer_data",
+                    f"{held.place} has newer transactions, up to 0x{held.zxid:x} in epoch "
+                    f"{held.epoch}: run this command on that server instead",
+                )
             )
 
 
@@ -112,7 +120,9 @@ def recover(
     sid, config = server.my_id, server.source
     if config is None or sid is None or sid not in server.membership.servers:
         mend = "specify a member's CONFIG"
-        raise OperatorError("this server is not a member of an ensemble", str(config), mend)
+        raise OperatorError(
+            "this server is not a member of an ensemble", str(config), mend, code="not_a_member"
+        )
     before = remembered.read(server.data_dir)
     old = server.membership if before is None else before.active
     if sid not in old.servers:
@@ -120,6 +130,7 @@ def recover(
             f"server {sid} is not a member of the ensemble recorded in this data",
             str(server.data_dir),
             "for a copy, or after changing server IDs, use `zkd ensemble fork`",
+            code="not_a_member",
         )
     require_folders(server)
     with ExitStack() as owned, ExitStack() as locked:
@@ -160,7 +171,10 @@ def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
     path = find_log(log_dir or log_dir_of(data_dir))
     if not path.exists():
         raise OperatorError(
-            "no zkd transaction log found", str(path.parent), "specify the server's dataDir"
+            "no zkd transaction log found",
+            str(path.parent),
+            "specify the server's dataDir",
+            code="log_missing",
         )
     try:
         with closing(LogReader(path)) as log:
@@ -168,7 +182,9 @@ def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
             time_s = None if newest is None else TxnHeader.decode(newest).time_ms / 1000
             return Held(str(data_dir), log.meta().current_epoch, log.last(), time_s)
     except apsw.Error as error:
-        raise OperatorError(f"the log cannot be read: {error}", str(path), "`zkd check`") from None
+        raise OperatorError(
+            f"the log cannot be read: {error}", str(path), "`zkd check`", code="cannot_open"
+        ) from None
 
 
 def _at_address(server: str, access: Access) -> Held:

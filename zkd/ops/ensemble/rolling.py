@@ -23,6 +23,8 @@ from zkd.ops.ensemble.member import MemberInfo, Survey, ids
 from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
 from zkd.ops.local.listeners import local_addresses
+from zkd.ops.reasons import one_line
+from zkd.telemetry.status.reasons import Reason
 
 HERE = "systemctl restart zkd"
 SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
@@ -38,11 +40,12 @@ _HARMLESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:%-]*")
 
 
 class NotBack(Exception):
-    """A member was not restarted, or does not serve as before; the text is a sentence."""
+    """A member was not restarted, or does not serve as it did before its restart."""
 
-    def __init__(self, member: MemberInfo, what: str) -> None:
+    def __init__(self, member: MemberInfo, code: str, what: str) -> None:
         super().__init__(what)
         self.member = member
+        self.code = code
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +89,7 @@ class Rolling:
         given = {"--install": self.install, "--run": self.run, "--rollback": self.undo}
         return {option: command for option, command in given.items() if command is not None}
 
-    def prepare(self) -> tuple[Survey, list[MemberInfo], list[str]]:
+    def prepare(self) -> tuple[Survey, list[MemberInfo], list[Reason]]:
         """Return the ensemble, the members to restart in order, and the reasons not to begin."""
         for option, command in self.templates().items():
             check(command, option)
@@ -96,10 +99,12 @@ class Rolling:
             self.here = on_this_machine(ensemble.members)
         left, faults = order(ensemble, self.done), list(reasons)
         for sid in sorted(self.done - ids(ensemble.members)):
-            faults.append(f"--done lists server {sid}, which is not a member")
+            faults.append(
+                Reason("no_such_member", f"--done lists server {sid}, which is not a member")
+            )
         for member in irreplaceable(ensemble, left):
             why = "clients would have to wait while it restarts"
-            faults.append(f"without {member.name} there is no quorum: {why}")
+            faults.append(Reason("no_quorum", f"without {member.name} there is no quorum: {why}"))
         return ensemble, left, faults
 
     def commands(self, member: MemberInfo) -> list[str]:
@@ -154,22 +159,23 @@ class Rolling:
             self._run(restart, member)
             if not watch.stops(min(STOPS_WITHIN_S, self.wait_s), self.wait_s):
                 if watch.silent:
-                    raise NotBack(member, f"it has not responded since this command: {restart}")
+                    what = f"it has not responded since this command: {restart}"
+                    raise NotBack(member, "no_answer", what)
                 what = f"it did not stop, although this command succeeded: {restart}"
-                raise NotBack(member, what)
+                raise NotBack(member, "server_running", what)
         assert member.line is not None
         self.done.add(member.line.id)
 
     def _run(self, command: str, member: MemberInfo) -> None:
         if failure := failure_of(command, self.command_timeout_s):
-            raise NotBack(member, failure)
+            raise NotBack(member, "command_failed", failure)
 
     def _back(self, ensemble: Survey, member: MemberInfo) -> Survey:
         present = look_again(ensemble, self.access)
         surveyed, reasons = settled(present, self.access, self.wait_s)
         if reasons:
             what = f"the ensemble is not healthy {self.wait_s:g} s after the restart"
-            raise NotBack(member, f"{what}: {'; '.join(reasons)}")
+            raise NotBack(member, "ensemble_unhealthy", f"{what}: {one_line(reasons)}")
         return surveyed
 
     def _undo(self, ensemble: Survey, member: MemberInfo, undo: str, error: NotBack) -> None:
@@ -179,10 +185,10 @@ class Rolling:
         self._run(filled(undo, member), member)
         self._run(self.commands(member)[-1], member)
         _, reasons = settled(look_again(ensemble, self.access), self.access, self.wait_s)
-        unhealthy = f"the ensemble is still not healthy: {'; '.join(reasons)}"
+        unhealthy = f"the ensemble is still not healthy: {one_line(reasons)}"
         end = unhealthy if reasons else "all members are serving again"
         what = f"{error}\nThe change was rolled back on that member, and {end}"
-        raise NotBack(member, what) from None
+        raise NotBack(member, "ensemble_unhealthy" if reasons else "rolled_back", what) from None
 
 
 def _change(before: MemberInfo, after: MemberInfo) -> str:
@@ -193,7 +199,7 @@ def _change(before: MemberInfo, after: MemberInfo) -> str:
     return f"{after.version} instead of {before.version}"
 
 
-def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, Sequence[str]]:
+def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, Sequence[Reason]]:
     """Wait until nothing hinders a restart; return the ensemble and the remaining hindrances."""
     end = time.monotonic() + within_s
     while reasons := list(hindrances(ensemble)):

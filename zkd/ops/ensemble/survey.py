@@ -69,12 +69,14 @@ def members_of(given: str, access: Access) -> Survey:
             said,
             "specify the address of a member that is serving; if a majority is permanently lost, "
             "see `zkd ensemble recover --help`",
+            code="not_serving",
         )
     if not ensemble.membership.servers:
         raise OperatorError(
             "this server is not a member of an ensemble",
             given,
             "specify the address of an ensemble member",
+            code="not_a_member",
         )
     return ensemble
 
@@ -205,7 +207,7 @@ def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
     if sid == line.id:
         return status
     why = f"server {sid} responds at that address: also specify the address of server {line.id}"
-    return ServerStatus(status.server, error=why, other_id=sid)
+    return ServerStatus(status.server, error=why, code="other_server", other_id=sid)
 
 
 def membership_at(server: str, access: Access) -> Membership | None:

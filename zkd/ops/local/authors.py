@@ -20,6 +20,7 @@ from zkd.ops.local.members import Replies, Silence
 from zkd.ops.local.processes import folder_of_server, may_be_member, recent_callers
 from zkd.storage.files import HISTORY_NAME
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.telemetry.status.reasons import Reason
 
 CALLERS: Final = "callers"
 AUTHORS: Final = "authors"
@@ -27,7 +28,7 @@ AUTHORS: Final = "authors"
 HELD_CHANGES: Final = 1000
 HELD_BYTES: Final = 4 << 20
 """The limits of the changes that are held back for one question."""
-NOT_RECORDED: Final = "The client was not recorded."
+NOT_RECORDED: Final = Reason("not_recorded", "The client was not recorded.")
 
 
 # -- single changes ------------------------------------------------------------------------------
@@ -66,7 +67,8 @@ def _completed(changes: list[HistoryEntry], config: Config, late: set[str]) -> l
         question = {"transactions": wanted}
         replies = members.ask(folder_of_server(config), AUTHORS, question, late=late)
     except (OperatorError, OSError):
-        why = "This server does not run or respond, so the other members were not asked."
+        text = "This server does not run or respond, so the other members were not asked."
+        why = Reason("not_running", text)
         for change in lacking:
             change.author_unknown = why if may_be_member(config) else NOT_RECORDED
         return changes
@@ -80,37 +82,41 @@ def _completed(changes: list[HistoryEntry], config: Config, late: set[str]) -> l
     return changes
 
 
-def why_unknown(session: int, zxid: int, replies: Replies) -> str:
+def why_unknown(session: int, zxid: int, replies: Replies) -> Reason:
     """Explain why no member has named the caller of a transaction. A transaction does not name the
     member that took it, but the highest byte of a session ID names the member that opened it."""
     obstacles = {sid: _of_silence(why) for sid, why in replies.silent.items()}
     for sid, answer in replies.answers.items():
         if not answer["records"]:
-            obstacles[sid] = "records no clients (history.retain=off)"
+            obstacles[sid] = Reason("not_recorded", "records no clients (history.retain=off)")
         elif answer["applied"] < zxid:
-            obstacles[sid] = "has not applied this change yet"
+            obstacles[sid] = Reason("member_behind", "has not applied this change yet")
     everyone = sorted({*replies.answers, *replies.silent})
     opener = session >> 56 & 0xFF
     home = next((sid for sid in everyone if sid & 0xFF == opener), None)
     is_about_itself = home is not None or not replies.own_id or bool(replies.silent)
     if everyone == [replies.own_id] and is_about_itself:  # an earlier release names no members
-        return f"This server {obstacles[replies.own_id]}." if obstacles else NOT_RECORDED
+        own = obstacles.get(replies.own_id)
+        return Reason(own.code, f"This server {own}.") if own else NOT_RECORDED
     opened = f"The session was opened on server {opener if home is None else home}"
     if home is None:
-        return f"{opened}, which is no longer a member." if opener else NOT_RECORDED
+        gone = Reason("not_a_member", f"{opened}, which is no longer a member.")
+        return gone if opener else NOT_RECORDED
     if home in obstacles:
-        return f"{opened}, which {obstacles[home]}."
+        return Reason(obstacles[home].code, f"{opened}, which {obstacles[home]}.")
     others = ", or to ".join(f"server {sid}, which {obstacles[sid]}" for sid in sorted(obstacles))
     moved = f" It may have moved to {others}." if others else ""
-    return f"{opened}, which has no record of the client.{moved}"
+    return Reason("not_recorded", f"{opened}, which has no record of the client.{moved}")
 
 
-def _of_silence(why: Silence) -> str:
+def _of_silence(why: Silence) -> Reason:
     if why.reason == "apache":
-        return "runs Apache ZooKeeper and records no clients"
+        return Reason("not_recorded", "runs Apache ZooKeeper and records no clients")
     if why.reason == "older":
-        return "runs an earlier release of zkd and does not share its clients"
-    return f"did not answer ({why.text})"
+        return Reason(
+            "older_release", "runs an earlier release of zkd and does not share its clients"
+        )
+    return Reason("no_answer", f"did not answer ({why.text})")
 
 
 # -- ranges of zxids -----------------------------------------------------------------------------

@@ -43,7 +43,9 @@ def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> Non
         except PermissionError as error:
             what = f"this user cannot access a directory in the path of {key}"
             where = str(rights.obstacle(folder))
-            raise OperatorError(what, where, rights.how_to_open(folder)) from error
+            raise OperatorError(
+                what, where, rights.how_to_open(folder), code="permission_denied"
+            ) from error
     _refuse_closed_files(config)
     exposures.refuse_open_files(config)
 
@@ -53,12 +55,18 @@ def _make(key: str, folder: Path, may_be_made: bool, make: Callable[[Path], obje
         return
     if folder.exists() or folder.is_symlink():
         what = f"{key} is not a directory"
-        raise OperatorError(what, str(folder), "move the file away, or choose another directory")
+        raise OperatorError(
+            what,
+            str(folder),
+            "move the file away, or choose another directory",
+            code="not_a_directory",
+        )
     if not may_be_made:
         raise OperatorError(
             "the data directory is missing and datadir.autocreate is false",
             str(folder),
             "create the directory, or set datadir.autocreate=true",
+            code="directory_missing",
         )
     try:
         make(folder)
@@ -83,14 +91,16 @@ def _refuse_unusable(key: str, folder: Path) -> None:
     if rights.is_read_only(folder):
         what = f"the file system of {key} is read-only"
         mend = "mount it read-write, or choose a directory on another file system"
-        raise OperatorError(what, str(folder), mend)
+        raise OperatorError(what, str(folder), mend, code="read_only_file_system")
     if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
         what = f"this user lacks read or write permission on {key}"
-        raise OperatorError(what, str(folder), rights.how_to_open(folder))
+        raise OperatorError(what, str(folder), rights.how_to_open(folder), code="permission_denied")
     for path in _written(folder):
         if not os.access(path, os.R_OK | os.W_OK) and os.path.lexists(path):
             what = "this user lacks read or write permission on one of the server's files"
-            raise OperatorError(what, str(path), rights.how_to_open(path, folder))
+            raise OperatorError(
+                what, str(path), rights.how_to_open(path, folder), code="permission_denied"
+            )
 
 
 def _refuse_closed_files(config: Config) -> None:
@@ -105,7 +115,7 @@ def _refuse_closed_files(config: Config) -> None:
             continue
         if not os.access(path, os.R_OK) and (rights.obstacle(path) != path or path.exists()):
             what = f"this user cannot read the file specified by {key}"
-            raise OperatorError(what, str(path), rights.how_to_open(path))
+            raise OperatorError(what, str(path), rights.how_to_open(path), code="permission_denied")
 
 
 def warn_root(config: Config, log: Log) -> None:
@@ -141,7 +151,7 @@ def foreign(config: Config) -> Iterator[exposures.Exposure]:
                     f"it is owned by {rights.user_name(owner)}, but its directory is "
                     f"owned by {name}"
                 )
-                yield exposures.Exposure(what, path, command)
+                yield exposures.Exposure(what, path, command, code="wrong_owner")
                 break
 
 

@@ -83,7 +83,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Pat
     """Write the missing myid of a server with data. Raises OperatorError in every other case."""
     if apache := [path for path in existing if path.name == APACHE]:
         mend = "migrate this Apache ZooKeeper data (docs/migration.md), or choose another directory"
-        raise OperatorError(_HAS_DATA, str(apache[0]), mend)
+        raise OperatorError(_HAS_DATA, str(apache[0]), mend, code="apache_data")
     if my_id is not None and not (data_dir / MYID).exists():
         _write_my_id(file, data_dir / MYID, my_id, _refuse_outvoted)
         return
@@ -99,7 +99,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Pat
     else:
         keep = "start the server with this data"
     mend = f"{keep}, specify another directory, or move the data aside with --empty"
-    raise OperatorError(_HAS_DATA, str(existing[0]), mend)
+    raise OperatorError(_HAS_DATA, str(existing[0]), mend, code="data_exists")
 
 
 def _refuse_outvoted(config: Config) -> None:
@@ -110,6 +110,7 @@ def _refuse_outvoted(config: Config) -> None:
             f"{_HAS_DATA}, and the configuration is for a standalone server, which needs no ID",
             str(config.data_dir),
             f"to keep the data in an ensemble, follow {_GROWING}; --empty moves the data aside",
+            code="data_exists",
         )
     kept = remembered.read(config.data_dir)
     holders = {config.my_id} if kept is None else verifier_of(kept.active).voters
@@ -123,6 +124,7 @@ def _refuse_outvoted(config: Config) -> None:
             f"to keep the data, make server {config.my_id} the only voter at first: append "
             ":observer to the other server lines and set standaloneEnabled=false on all servers, "
             f"then write myid with this command ({_GROWING}); --empty moves the data aside",
+            code="data_outvoted",
         )
 
 
@@ -131,7 +133,9 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
     for folder in (data_dir, log_dir):
         if (folder / APACHE).exists():
             what, where = "this directory contains Apache ZooKeeper data", str(folder / APACHE)
-            raise OperatorError(what, where, "move the data away, or choose another directory")
+            raise OperatorError(
+                what, where, "move the data away, or choose another directory", code="apache_data"
+            )
     if not (data_dir.is_dir() and log_dir.is_dir()):
         return ()
     with locked(data_dir, log_dir):

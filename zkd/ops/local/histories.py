@@ -24,7 +24,7 @@ def backup_history(store: Store) -> ArchiveHistory:
             "check that it is mounted; specify the directory that `zkd backup` writes to, or a "
             "server's CONFIG"
         )
-        raise OperatorError("no backup or server data found", store.where, mend)
+        raise OperatorError("no backup or server data found", store.where, mend, code="no_data")
     return ArchiveHistory(stored, store.where)
 
 

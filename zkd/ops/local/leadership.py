@@ -24,11 +24,14 @@ def move_leader(server: Config, to: int, within_s: float) -> int | None:
             "this server is not a member of an ensemble",
             str(server.data_dir),
             "specify a member's CONFIG",
+            code="not_a_member",
         )
     members = sorted(map(int, re.findall(r"^server\.(\d+)=", membership, re.MULTILINE)))
     if to not in members:
         known = ", ".join(map(str, members))
-        raise OperatorError("no such server", f"server.{to}", f"choose one of {known}")
+        raise OperatorError(
+            "no such server", f"server.{to}", f"choose one of {known}", code="no_such_member"
+        )
     while not (answer := _peer(server, Statistics()))["serving"] and time.monotonic() < until:
         time.sleep(LOOK_S)  # another member has just begun to lead
     before: int | None = answer.get("leader_id")

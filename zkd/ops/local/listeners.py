@@ -46,6 +46,7 @@ def folder_of(host: str, port: int) -> Path:
             "no zkd server on this machine is listening there, or this user cannot access it",
             where,
             "run this as the server's user or as root, or specify the server's CONFIG",
+            code="not_running",
         )
     return folder
 
@@ -158,12 +159,18 @@ def require_own(config: Config, host: str, port: int) -> None:
         if time.monotonic() > end:
             what = f"{host}:{port} is not the address of a server running on {config.data_dir}"
             if config.source is None:
-                raise OperatorError(what, str(config.data_dir), "specify the server's HOST:PORT")
+                raise OperatorError(
+                    what,
+                    str(config.data_dir),
+                    "specify the server's HOST:PORT",
+                    code="other_server",
+                )
             raise OperatorError(
                 what,
                 str(config.source),
                 "if that directory is a copy, set different ports in this file; to reach the "
                 f"server at that address, specify {host}:{port} instead of the file",
+                code="other_server",
             )
         time.sleep(_POLL_S)
 

@@ -97,7 +97,7 @@ def ask(
     late.update(launches.keys() - replies.keys())
     if not replies:
         mend = "see the server's log; try again if a process has just restarted"
-        raise OperatorError("no response from: admin, peer", str(sockets), mend)
+        raise OperatorError("no response from: admin, peer", str(sockets), mend, code="no_answer")
     return checked(_replies(replies.get("admin"), replies.get("peer"), query), topic, arguments)
 
 

@@ -121,6 +121,7 @@ def not_running(where: Path) -> OperatorError:
         str(where),
         "specify the CONFIG (or --data) that the server was started with, and run this as the "
         "server's user",
+        code="not_running",
     )
 
 
@@ -135,6 +136,7 @@ def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Repl
             f"no response from: {', '.join(missing)}",
             str(folder),
             "see the server's log; try again if a process has just restarted",
+            code="no_answer",
         )
     return answers
 

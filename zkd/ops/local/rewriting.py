@@ -82,6 +82,7 @@ def put_back(
         f"{plural(difference.differing, 'znode')}",
         "the ensemble",
         "stop the clients that keep creating znodes, then " + AGAIN,
+        code="concurrent_writes",
     )
 
 
@@ -105,6 +106,7 @@ def fitted(part: bytes, frame_max: int) -> list[bytes]:
             f"the data of {rewrite.path_of(part)} exceeds this server's maximum request size",
             "jute.maxbuffer",
             f"set it to more than {size + HEADER_BYTES} on all servers, then {AGAIN}",
+            code="too_large",
         )
     return parts
 
@@ -133,33 +135,34 @@ class RestoreSession(TrustedSession):
     """The session of a restore. It limits the number of parts that are in progress.
 
     Raises OperatorError for every failure, after which it cannot be used. The constructor fails if
-    the leader does not know REWRITE.
+    the leader does not know REWRITE. `again` is the last step of the remedies for such failures.
     """
 
-    def __init__(self, runtime_dir: Path) -> None:
-        super().__init__(runtime_dir, SESSION_MS, ANSWER_WITHIN_S, AGAIN)
+    def __init__(self, runtime_dir: Path, again: str = AGAIN) -> None:
+        super().__init__(runtime_dir, SESSION_MS, ANSWER_WITHIN_S, again)
         self._parts: deque[int] = deque()
         """The number of parts in each request that is not answered."""
         self.keep_alive()  # comparing two large trees may take longer than the session timeout
         try:
-            self._prove()
+            self._prove(again)
         except OperatorError:
             self.close()
             raise
 
-    def _prove(self) -> None:
+    def _prove(self, again: str) -> None:
         """Check that the leader knows REWRITE. Apache ZooKeeper does not answer an unknown request,
         so a request follows that it refuses: to delete the root."""
         self.request(Op.REWRITE, b"")
         self.request(Op.DELETE, string("/") + int_(-1))
         (first, _), _ = self.reply(), self.reply()
         if first:
+            move = "move the leadership to a server with this version (`zkd leader move N`)"
             raise OperatorError(
                 "the leader is not running this version of zkd, so it cannot restore a live "
                 "ensemble",
                 "the ensemble",
-                "move the leadership to a server with this version (`zkd leader move N`), then "
-                + AGAIN,
+                f"{move}, then {again}" if again else move,
+                code="unimplemented",
             )
 
     def send(self, op: int, body: bytes, parts: int = 1) -> None:
@@ -180,6 +183,8 @@ class RestoreSession(TrustedSession):
         self._parts.popleft()
         if err == NO_SPACE:
             mend = f"{NO_SPACE_MEND}; then {AGAIN}"
-            raise OperatorError("the disk has no room for the tree to grow", "the ensemble", mend)
+            raise OperatorError(
+                "the disk has no room for the tree to grow", "the ensemble", mend, code="tree_full"
+            )
         if err not in (Err.OK, Err.NO_NODE):  # a client has deleted it: the next round sees it
             raise OperatorError(f"a write was refused: error {err}", "the ensemble", AGAIN)

@@ -58,6 +58,7 @@ def require_folders(config: Config) -> None:
                 "no such directory",
                 str(folder),
                 "specify the server's CONFIG, or its dataDir with --data",
+                code="directory_missing",
             )
 
 
@@ -70,4 +71,5 @@ def require_log(server: Config) -> None:
             str(server.data_log_dir),
             "if this is the server's dataLogDir, see docs/repair.md; otherwise specify the correct "
             "directory",
+            code="log_missing",
         )

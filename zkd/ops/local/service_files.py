@@ -50,7 +50,8 @@ def _not_creatable(config: Config, folders: Mapping[str, Path]) -> Iterator[Expo
             above = next(parent for parent in folder.parents if parent.exists())
             if user.denial(above, write=True):
                 what = f"the server's user, {user.name}, cannot create {key}"
-                yield Exposure(what, folder, rights.how_to_make(folder, user.uid))
+                command = rights.how_to_make(folder, user.uid)
+                yield Exposure(what, folder, command, code="permission_denied")
 
 
 def _is_draft(config: Config) -> bool:
@@ -72,7 +73,7 @@ def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Tls
     for tls_set in sets_of(config):
         closed = _closed(config, list(_stores(tls_set)))
         findings[tls_set.prefix] = [
-            examine.TlsFinding(True, c.what, str(c.path), c.command) for c in closed
+            examine.TlsFinding(True, c.what, str(c.path), c.command, c.code) for c in closed
         ]
         named = tls_set if tls_set.mutual else Set(tls_set.prefix, tls_set.settings, hosts)
         findings[tls_set.prefix] += examine.examine(named, authority.now())
@@ -103,5 +104,6 @@ def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposu
             if denial.path != path:
                 action = "enter this directory to reach"
             what = f"the server's user, {user.name}, cannot {action} {key}"
-            exposures.setdefault(denial.path, Exposure(what, denial.path, denial.command))
+            closed = Exposure(what, denial.path, denial.command, code="permission_denied")
+            exposures.setdefault(denial.path, closed)
     return list(exposures.values())

@@ -120,7 +120,7 @@ class TrustedSession:
 
     def _lost(self, why: object) -> OperatorError:
         what = f"the connection to the ensemble was lost: {why}"
-        return OperatorError(what, "this server", self._mend)
+        return OperatorError(what, "this server", self._mend, code="connection_lost")
 
 
 def _connect(runtime_dir: Path, mend: str) -> socket.socket:
@@ -133,4 +133,6 @@ def _connect(runtime_dir: Path, mend: str) -> socket.socket:
             link.close()
         else:
             return link
-    raise OperatorError("no front-end of this server is responding", str(runtime_dir), mend)
+    raise OperatorError(
+        "no front-end of this server is responding", str(runtime_dir), mend, code="no_connection"
+    )

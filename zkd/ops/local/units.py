@@ -134,6 +134,7 @@ def plan(config: Path, program: Path | None, root: Path) -> SystemdService:
             "_ -",
             str(config),
             "rename the file",
+            code="invalid_value",
         )
     data_dir, log_dir = data_directories(root / config.relative_to("/"))
     # The next steps give the directories to zkd's user.
@@ -199,4 +200,9 @@ def _below(root: Path, path: Path) -> Path:
 
 def _refuse_hidden(path: Path, what: str, mend: str) -> None:
     if any(path.is_relative_to(hidden) for hidden in HIDDEN):
-        raise OperatorError(f"a service cannot access {what} in this location", str(path), mend)
+        raise OperatorError(
+            f"a service cannot access {what} in this location",
+            str(path),
+            mend,
+            code="closed_to_service",
+        )

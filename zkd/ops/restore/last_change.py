@@ -54,10 +54,17 @@ class LastChange:
         node = node_at(past.reader, self.entry.path)
         if node is None and not self.is_deletion:
             what = f"this znode has not changed since its creation at 0x{self.entry.zxid:x}"
-            raise OperatorError(what, self.entry.path, "to undo the creation, delete the znode")
+            raise OperatorError(
+                what,
+                self.entry.path,
+                "to undo the creation, delete the znode",
+                code="nothing_to_undo",
+            )
         if node and ephemeral.kind(owner(node.stat), tree_settings(server)) == ephemeral.NORMAL:
             what = "an ephemeral znode cannot be restored"
-            raise OperatorError(what, self.entry.path, "its client must write it again")
+            raise OperatorError(
+                what, self.entry.path, "its client must write it again", code="ephemeral_znode"
+            )
 
 
 def last_change(server: Config, path: str) -> LastChange:
@@ -85,12 +92,16 @@ def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
     elsewhere = f"find the change with `zkd history {shlex.quote(path)} -R`, and use --before ZXID"
     if last is None:
         what = f"the history has no change of this znode since {time_text(span.first_ms)}"
-        raise OperatorError(what, path, f"check the path, or {elsewhere}")
+        raise OperatorError(
+            what, path, f"check the path, or {elsewhere}", code="no_change_recorded"
+        )
     if last.op not in (CREATE, DELETE):
         return LastChange(last, last.zxid, timeline.name)
     if deletion is None:
         what = f"this znode has not changed since its creation at 0x{last.zxid:x}"
-        raise OperatorError(what, path, f"for a znode below it, {elsewhere}")
+        raise OperatorError(
+            what, path, f"for a znode below it, {elsewhere}", code="nothing_to_undo"
+        )
     below = history.changes(path, recursive=True, since=since, until=Moment(deletion.zxid))
     first, earliest = beginning_of(deletion, below)
     if last.op == CREATE:
@@ -98,6 +109,7 @@ def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
             f"this znode was deleted at 0x{deletion.zxid:x}, but created again at 0x{last.zxid:x}",
             path,
             f"replace --undo with --before 0x{first.zxid:x}; add --only-missing to keep newer data",
+            code="node_exists",
         )
     warning = None
     if earliest < first.zxid:

@@ -51,6 +51,7 @@ from zkd.storage.snapshots.difference import Difference, Leaves
 from zkd.storage.treefile.named import NamedRow, node_at
 from zkd.storage.treefile.reader import RowSource
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.telemetry.status.reasons import Reason
 from zkd.tree import ephemeral, rewrite
 from zkd.tree.paths import ROOT, parent_and_name
 from zkd.tree.settings import TreeSettings
@@ -122,7 +123,7 @@ class Preview:
     past: PastTree
     request: Request
     plan: Plan
-    refusal: str | None
+    refusal: Reason | None
     sessions_expire: bool = False
     rejected_by_members: bool = False
 
@@ -316,7 +317,7 @@ def _require_no_ephemeral_above(path: str, present: RowSource, settings: TreeSet
         node = node_at(present, path := parent_and_name(path)[0])
         if node is not None and ephemeral.kind(owner(node.stat), settings) == ephemeral.NORMAL:
             what = "this ancestor is now ephemeral, so it cannot have children"
-            raise OperatorError(what, path, "stop its client, or delete it")
+            raise OperatorError(what, path, "stop its client, or delete it", code="ephemeral_znode")
 
 
 def _existing(settings: TreeSettings, present: NamedRow | None, wanted: NamedRow | None) -> bool:
@@ -350,18 +351,17 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     return leaves
 
 
-def _refusal(server: Config, committed: int | None) -> str | None:
+def _refusal(server: Config, committed: int | None) -> Reason | None:
     """Why a restore could not write to a server now; None if it could. `committed`: see
     `committed_of`. Asking the leader of a member takes a session, which changes no znode."""
     try:
         sockets = folder_of_server(server)
         if committed is not None:
-            rewriting.RestoreSession(sockets).close()
+            rewriting.RestoreSession(sockets, again="").close()
         elif may_be_member(server):
-            return "this member is not serving; see `zkd status`"
+            return Reason("not_serving", "this member is not serving; see `zkd status`")
     except OperatorError as error:
-        advice = error.mend.removesuffix(rewriting.AGAIN).removesuffix(", then ")
-        return f"{error.what}; {advice}" if advice else error.what
+        return Reason(error.code, f"{error.what}; {error.mend}" if error.mend else error.what)
     return None
 
 

@@ -173,4 +173,4 @@ def require_same_ensemble(past: PastTree, server: Config, present: RowSource, no
         "nothing was changed; check the source and the target, and add --other-ensemble if this is "
         "intended"
     )
-    raise OperatorError(what, past.where, mend)
+    raise OperatorError(what, past.where, mend, code="other_ensemble")

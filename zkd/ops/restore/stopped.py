@@ -54,6 +54,7 @@ from zkd.storage.snapshots.undo import Undone, undo
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
+from zkd.telemetry.status.reasons import Reason
 from zkd.tree.paths import ROOT
 from zkd.zab.progress import DiskMarks, owner_of
 
@@ -102,7 +103,8 @@ class StoppedServer:
         """Yield the plan of `restore`, as the writes of a live restore with the same result. Raises
         the errors of `restore`, except that a running server is only reported as a refusal."""
         server = self.server
-        refusal = f"the server is running; {WHILE_RUNNING}" if is_running(server) else None
+        running = Reason("server_running", f"the server is running; {WHILE_RUNNING}")
+        refusal = running if is_running(server) else None
         request = Request(
             server,
             ROOT,
@@ -179,7 +181,9 @@ class StoppedServer:
         )
         if done.refusal is None:
             for first in check(server.data_dir, server.data_log_dir, settings.tree, self.progress):
-                raise OperatorError(f"restored, but {first.what}", first.where, first.mend)
+                raise OperatorError(
+                    f"restored, but {first.what}", first.where, first.mend, code=first.code
+                )
         return done
 
     def _before_replacing(self) -> None:
@@ -229,12 +233,13 @@ def _require_stopped(server: Config, existing: ExistingData) -> None:
             pass
     except OperatorError as error:
         what = f"the server is running: {error.what}"
-        raise OperatorError(what, error.where, WHILE_RUNNING) from error
+        raise OperatorError(what, error.where, WHILE_RUNNING, code="server_running") from error
     if existing is ExistingData.REFUSE:
         raise OperatorError(
             "this directory already contains server data",
             str(server.data_dir),
             "--plan shows what would change; --replace moves the old data aside and replaces it",
+            code="data_exists",
         )
 
 
@@ -255,7 +260,7 @@ def accept_log_end(server: Config) -> GivenUp:
     """Let the log of a stopped server end where it does. After an OperatorError nothing is given
     up. A tree that cannot be read is reported first, because it must be repaired first."""
     for finding in check_tree_readable(server.data_dir, server.data_log_dir):
-        raise OperatorError(finding.what, finding.where, finding.mend)
+        raise OperatorError(finding.what, finding.where, finding.mend, code=finding.code)
     folders = Folders(server.data_dir, server.data_log_dir)
     standalone = not server.distributed and not _was_member(server)
     reached = highest_zxid(folders)

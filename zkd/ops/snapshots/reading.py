@@ -86,7 +86,7 @@ def _converted(
             mend = (
                 "this requires as much free space as the tree; set TMPDIR to use another directory"
             )
-            raise OperatorError("the disk is full", str(folder), mend) from error
+            raise OperatorError("the disk is full", str(folder), mend, code="disk_full") from error
         why = error.what if isinstance(error, OperatorError) else f"{type(error).__name__}: {error}"
         raise OperatorError(
             f"format {form.name} cannot read this snapshot: {why}",

@@ -126,11 +126,17 @@ def take(
 def _check_output(output: Path) -> None:
     if output.exists():
         raise OperatorError(
-            "this file already exists", str(output), "specify another name, or move it away"
+            "this file already exists",
+            str(output),
+            "specify another name, or move it away",
+            code="file_exists",
         )
     if not output.parent.is_dir():
         raise OperatorError(
-            "this directory does not exist", str(output.parent), "create it, or mount it"
+            "this directory does not exist",
+            str(output.parent),
+            "create it, or mount it",
+            code="not_found",
         )
 
 
@@ -147,6 +153,7 @@ def _format(config: Config, name: str) -> SnapshotFormat:
         f"no plugin provides the snapshot format {name!r}" + (f" ({refusals})" if refusals else ""),
         "--format, or snapshot.format",
         "available formats: " + (", ".join(sorted(formats)) or "none"),
+        code="plugin_missing",
     )
 
 
@@ -175,7 +182,7 @@ def _write(
         raise
     except FileExistsError as error:
         raise OperatorError(
-            "this file already exists", str(path), "specify another name"
+            "this file already exists", str(path), "specify another name", code="file_exists"
         ) from error
     except (OSError, apsw.CantOpenError, apsw.FullError) as error:
         raise OperatorError(
@@ -190,6 +197,7 @@ def _write(
             f"format {form.name} failed: {type(error).__name__}: {error}",
             str(path),
             "see the documentation of its plugin (`zkd plugins` shows which plugin)",
+            code="plugin_failed",
         ) from error
     finally:
         with claim, contextlib.suppress(OSError):
@@ -212,6 +220,7 @@ def _require_room(config: Config, form: SnapshotFormat, tree: CurrentTree) -> No
             f"{room} the disk is too full for the server",
             str(config.data_dir / FOLDER),
             "write it to another volume with --output, or free disk space",
+            code="disk_full",
         )
 
 
@@ -239,10 +248,18 @@ def _verify(form: SnapshotFormat, path: Path, zxid: int) -> None:
         stored = form.verify(path)
     except ValueError as error:
         raise OperatorError(
-            f"the snapshot is damaged: {error}", str(path), "check the tree with `zkd check`"
+            f"the snapshot is damaged: {error}",
+            str(path),
+            "check the tree with `zkd check`",
+            code="snapshot_damaged",
         ) from error
     if stored != zxid:
-        raise OperatorError(f"the snapshot's zxid is 0x{stored:x}, not 0x{zxid:x}", str(path), "")
+        raise OperatorError(
+            f"the snapshot's zxid is 0x{stored:x}, not 0x{zxid:x}",
+            str(path),
+            "",
+            code="snapshot_damaged",
+        )
 
 
 # -- old ones --------------------------------------------------------------------------------------

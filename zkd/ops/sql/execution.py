@@ -101,13 +101,17 @@ def _rows(
     except UnicodeDecodeError as error:
         mend = "use the column text, which is NULL for such data, or hex(data)"
         raise OperatorError(
-            "the query produced text that is not valid UTF-8", WHERE, mend
+            "the query produced text that is not valid UTF-8", WHERE, mend, code="wrong_encoding"
         ) from error
     except (apsw.SQLError, apsw.BindingsError, apsw.MismatchError, apsw.AuthError) as error:
-        raise OperatorError(f"the query failed: {error}", WHERE, SEE_VIEWS) from error
+        raise OperatorError(
+            f"the query failed: {error}", WHERE, SEE_VIEWS, code="invalid_query"
+        ) from error
     except apsw.FullError as error:
         mend = "free some space, or set TMPDIR to another directory"
-        raise OperatorError("the disk for the query's temporary files is full", "", mend) from error
+        raise OperatorError(
+            "the disk for the query's temporary files is full", "", mend, code="disk_full"
+        ) from error
     except apsw.Error as error:
         where = str(target.stored or target.files.data_dir)
         mend = "run the command as the server's user or as root; see `zkd check`"
@@ -120,6 +124,7 @@ def _too_late(timeout_ms: int) -> OperatorError:
         WHERE,
         "narrow the query by path or time, or raise --timeout; the server's WAL grows while a "
         "query runs",
+        code="timeout",
     )
 
 
@@ -129,7 +134,7 @@ def _too_large() -> OperatorError:
         f"{PROCESS_BYTES >> 20} MiB including the output"
     )
     what = f"the query needs more memory than its limits allow: {limits}"
-    return OperatorError(what, WHERE, "select fewer or shorter values")
+    return OperatorError(what, WHERE, "select fewer or shorter values", code="too_large")
 
 
 @contextmanager
@@ -148,7 +153,9 @@ def _sources(
         if znodes.NAME in views or sessions.VIEW.name in views:
             if target.stored:
                 mend = "specify a server's CONFIG or dataDir; a backup has only the history view"
-                raise OperatorError("this is not a zkd data directory", str(target.stored), mend)
+                raise OperatorError(
+                    "this is not a zkd data directory", str(target.stored), mend, code="no_data"
+                )
             config = target.files
             tree = TreeIndex(stack.enter_context(closing(target.current_tree(warn))))
             sources[znodes.NAME] = partial(znodes.rows, tree)

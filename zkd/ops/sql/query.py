@@ -94,7 +94,9 @@ class Query:
             except (apsw.Error, ValueError) as error:
                 if self._refused or "may not be modified" in str(error):
                     raise _only_reads() from error
-                raise OperatorError(f"the query is invalid: {error}", WHERE, SEE_VIEWS) from error
+                raise OperatorError(
+                    f"the query is invalid: {error}", WHERE, SEE_VIEWS, code="invalid_query"
+                ) from error
             if not details.is_readonly:
                 raise _only_reads()
             if details.description:
@@ -102,7 +104,9 @@ class Query:
             rest = details.query_remaining
         if len(statements) != 1:
             what = f"there are {len(statements)} statements"
-            raise OperatorError(what, WHERE, "specify exactly one SELECT statement")
+            raise OperatorError(
+                what, WHERE, "specify exactly one SELECT statement", code="invalid_query"
+            )
         return statements[0]
 
     def rows(self, sources: Mapping[str, Rows]) -> Iterator[Row]:
@@ -124,7 +128,9 @@ class Query:
 
 def _only_reads() -> OperatorError:
     mend = "use SELECT; `zkd shell` changes znodes"
-    return OperatorError("`zkd sql` is read-only, and can read only its own views", WHERE, mend)
+    return OperatorError(
+        "`zkd sql` is read-only, and can read only its own views", WHERE, mend, code="read_only"
+    )
 
 
 def advice(column: Column, value: object, *, equal: bool) -> str:

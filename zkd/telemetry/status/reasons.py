@@ -26,6 +26,9 @@ class Reason(NamedTuple):
     code: str = ""
     text: str = ""
 
+    def __str__(self) -> str:
+        return self.text
+
 
 NO_REASON: Final = Reason()
 NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")

@@ -16,6 +16,7 @@ from zlib import adler32
 import pytest
 
 from tests.harness.disks import fill, mounted
+from tests.harness.errors import assert_error, assert_facts
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401
 from zkd.base import failpoints
 from zkd.base.jute import records as rec
@@ -126,7 +127,7 @@ def test_epochs_and_myid_go_there_and_back(zkd: RunZkd) -> None:
     assert written.keys() == {"snapshot.300000010", "acceptedEpoch", "currentEpoch"}
     assert (written["acceptedEpoch"].read_text(), written["currentEpoch"].read_text()) == ("7", "5")
     (OLD / "currentEpoch").write_text("five")
-    assert re.search(r"'five'.* number", refused(zkd, "import", "old", "--replace"))
+    assert_facts(refused(zkd, "import", "old", "--replace"), "currentEpoch", "'five'")
 
 
 def test_a_damaged_snapshot_a_torn_tail_and_an_empty_log_file(zkd: RunZkd) -> None:
@@ -137,22 +138,24 @@ def test_a_damaged_snapshot_a_torn_tail_and_an_empty_log_file(zkd: RunZkd) -> No
     os.truncate(OLD / "log.1", (OLD / "log.1").stat().st_size - 5)
     done = report(zkd, "import", "old")
     assert (done["snapshot_zxid"], done["zxid"], done["digest_equal"]) == ("0x0", "0x12", True)
-    assert sum("was skipped: " in warning for warning in done["warnings"]) == 2
-    assert any("an incomplete transaction" in warning for warning in done["warnings"])
+    named = re.findall(r"version-2/([\w.]+)", "\n".join(done["warnings"]))
+    assert list(dict.fromkeys(named)) == ["snapshot.6", "snapshot.5", "log.1"]
     (OLD / "log.13").write_bytes(b"ZKL")
     assert report(zkd, "import", "old", "--replace")["zxid"] == "0x12"
 
 
 @pytest.mark.parametrize(
-    ("damage", "message"),
+    ("damage", "code", "facts"),
     [
-        ("gap", "between 0x5 and 0x7 are missing"),
-        ("checksum", "the checksum of a transaction is wrong"),
-        ("length", "0x6 is damaged, and later transactions follow"),
-        ("short", "the log ends at 0x5, but a snapshot is at 0x9"),
+        ("gap", "log_gap", ["0x5", "0x7"]),
+        ("checksum", "log_corrupt", ["log.1", "checksum"]),
+        ("length", "log_corrupt", ["log.1", "0x6"]),
+        ("short", "log_gap", ["0x5", "0x9"]),
     ],
 )
-def test_missing_transactions_need_consent(zkd: RunZkd, damage: str, message: str) -> None:
+def test_missing_transactions_need_consent(
+    zkd: RunZkd, damage: str, code: str, facts: list[str]
+) -> None:
     recorded("standalone-snapshot.0")
     all_of_them = bodies("standalone-log.1")
     write_log("log.1", all_of_them[:5])
@@ -166,7 +169,7 @@ def test_missing_transactions_need_consent(zkd: RunZkd, damage: str, message: st
         content = bytearray((OLD / "log.1").read_bytes())
         content[sixth + (7 if damage == "checksum" else 9)] ^= 1
         (OLD / "log.1").write_bytes(content)
-    assert message in refused(zkd, "import", "old")
+    assert_error(refused(zkd, "import", "old"), code, *facts, "--accept-log-end")
     assert no_data()
     assert report(zkd, "import", "old", "--accept-log-end")["zxid"] == "0x5"
 
@@ -253,18 +256,20 @@ def test_a_wrong_result_never_becomes_valid(zkd: RunZkd, monkeypatch: pytest.Mon
 
 
 def test_what_an_import_refuses(zkd: RunZkd) -> None:
-    assert re.search(r"no .*snapshot or .*log", refused(zkd, "import", "old"))
+    assert_error(refused(zkd, "import", "old"), "no_data")
     recorded("standalone-snapshot.0")
-    assert re.search(r"(?s)no log files.*dataLogDir", refused(zkd, "import", "old"))
+    assert_error(refused(zkd, "import", "old"), "log_missing", "dataLogDir")
     Path("log/version-2").mkdir(parents=True)
     shutil.copy(VECTORS / "standalone-log.1", "log/version-2/log.1")
-    assert "dataDir first" in refused(zkd, "import", "log", "old")
+    assert_error(refused(zkd, "import", "log", "old"), "directories_swapped")
     Path("app.jsonl").write_text("{}\n")
     assert "zkd subtree import app.jsonl" in refused(zkd, "import", "app.jsonl")
     assert "zkd restore" in refused(zkd, "import", OLD / "snapshot.0")
     assert "--server app.jsonl" in refused(zkd, "import", "old", "app.jsonl")
     for inside in ("old", "log/zkd"):
-        assert "cannot store" in refused(zkd, "import", "old", "log", "--data", inside)
+        assert_error(
+            refused(zkd, "import", "old", "log", "--data", inside), "apache_data", "--data"
+        )
     with Path("log/version-2/log.1").open("ab"):
         assert f"process {os.getpid()}" in refused(zkd, "import", "old", "log")
     assert not Path("zkd-data").exists()
@@ -293,13 +298,13 @@ def test_what_an_export_refuses(zkd: RunZkd) -> None:
     report(zkd, "import", "old", "--accept-log-end")
     for arguments in (["/no-app"], ["/no-app/a"], ["/tmp"], ["new", "localhost:2181"]):
         assert f"zkd subtree export {arguments[0]}" in refused(zkd, "export", *arguments)
-    assert re.search("contains .*ZooKeeper", refused(zkd, "export", "old"))
-    assert re.search("contains .*ZooKeeper", refused(zkd, "export", "new", "old"))
-    assert "contains zkd data" in refused(zkd, "export", "zkd-data")
+    assert_error(refused(zkd, "export", "old"), "apache_data")
+    assert_error(refused(zkd, "export", "new", "old"), "apache_data")
+    assert_error(refused(zkd, "export", "zkd-data"), "data_exists")
     assert names(".") == ["old", "zkd-data"]
     Path("new").mkdir()
     Path("new/myid").write_text("3\n")
-    assert "belongs to server 3" in refused(zkd, "export", "new", "--myid", "1")
+    assert_error(refused(zkd, "export", "new", "--myid", "1"), "wrong_server_id", "--myid 3")
 
 
 def test_an_import_that_was_killed_can_be_repeated(zkd: RunZkd) -> None:

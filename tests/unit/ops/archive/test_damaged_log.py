@@ -8,8 +8,8 @@ from pathlib import Path
 import apsw
 import pytest
 
+from tests.harness.errors import raises
 from tests.unit.ops.archive.machines import EMPTY, Clock, Machine, named, restored
-from zkd.base.errors import OperatorError
 from zkd.ops.apache.exporting import export
 from zkd.ops.archive import recording
 from zkd.ops.archive.segment import zxid_of
@@ -126,7 +126,7 @@ def test_a_damaged_time_does_not_look_like_another_servers_data(machine: Machine
 def test_a_later_format_needs_a_later_release(machine: Machine, file: str) -> None:
     execute(machine.data / file, "UPDATE meta SET value = 99 WHERE key = 'format'")
     [finding] = check(machine.data, machine.data)
-    assert finding.mend.startswith("use zkd at commit")
+    assert finding.code == "unknown_format"
     assert "--replace" not in finding.mend
 
 
@@ -135,7 +135,7 @@ def test_repairs_that_lose_nothing_come_first(machine: Machine) -> None:
     [finding] = check(machine.data, machine.data)
     assert with_harmless_repair(finding, is_running=False, is_member=False) == finding
     mend = with_harmless_repair(finding, is_running=True, is_member=True).mend
-    assert mend.index("stop the") < mend.index("init --empty") < mend.index("--accept-log-end")
+    assert mend.index("init --empty") < mend.index("--accept-log-end")
 
 
 def test_a_backup_that_cannot_pass_the_damage_says_so_and_sends_no_snapshot(
@@ -145,7 +145,7 @@ def test_a_backup_that_cannot_pass_the_damage_says_so_and_sends_no_snapshot(
     monkeypatch.setattr(machine, "flush", lambda: None)  # the server is stopped
     for _ in range(2):
         clock.ms += 30_000
-        with pytest.raises(OperatorError, match="the log is damaged after 0xc7"):
+        with raises("log_corrupt", "0xc7"):
             machine.backup(last=False)
     assert len(list(machine.to.glob("*-tree-*"))) == 1
 

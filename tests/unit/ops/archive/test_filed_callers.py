@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from archives import NAME, body
 
+from tests.harness.errors import assert_facts
 from zkd.config.omission import Omission
 from zkd.ops.archive import filed_callers
 from zkd.ops.archive.callers import JOURNAL, OPEN, Caller, Callers, read_journal, read_reached
@@ -165,37 +166,23 @@ def test_no_callers_are_asked_for_outside_the_history(zxid, wanted):
 
 
 FINE = {"records": True, "applied": 9}
-OPENED = "The session was opened on server 2, which "
 
 
 @pytest.mark.parametrize(
-    ("replies", "wanted"),
+    ("replies", "code", "facts"),
     [
-        (Replies(0, {0: FINE}), NOT_RECORDED),
-        (
-            Replies(0, {0: FINE | {"records": False}}),
-            "This server records no clients (history.retain=off).",
-        ),
-        (
-            Replies(1, {}, {1: Silence("older", "")}),
-            "This server runs an earlier release of zkd and does not share its clients.",
-        ),
-        (Replies(1, {1: FINE, 3: FINE}), OPENED + "is no longer a member."),
-        (Replies(1, {1: FINE, 2: FINE}), OPENED + "has no record of the client."),
-        (
-            Replies(1, {1: FINE, 2: FINE | {"applied": 8}}),
-            OPENED + "has not applied this change yet.",
-        ),
-        (
-            Replies(1, {1: FINE}, {2: Silence("timeout", "it is slow")}),
-            OPENED + "did not answer (it is slow).",
-        ),
-        (
-            Replies(2, {2: FINE}, {3: Silence("apache", "")}),
-            OPENED + "has no record of the client. It may have moved to server 3, which runs "
-            "Apache ZooKeeper and records no clients.",
-        ),
+        (Replies(0, {0: FINE}), "not_recorded", [NOT_RECORDED.text]),
+        (Replies(0, {0: FINE | {"records": False}}), "not_recorded", ["history.retain=off"]),
+        (Replies(1, {}, {1: Silence("older", "")}), "older_release", []),
+        (Replies(1, {1: FINE, 3: FINE}), "not_a_member", [2]),
+        (Replies(1, {1: FINE, 2: FINE}), "not_recorded", [2]),
+        (Replies(1, {1: FINE, 2: FINE | {"applied": 8}}), "member_behind", [2]),
+        (Replies(1, {1: FINE}, {2: Silence("timeout", "slow")}), "no_answer", [2, "slow"]),
+        (Replies(2, {2: FINE}, {3: Silence("apache", "")}), "not_recorded", [2, 3, "ZooKeeper"]),
     ],
 )
-def test_the_reason_names_the_member_that_opened_the_session(replies, wanted):
-    assert why_unknown(2 << 56 | 77, 9, replies) == wanted
+def test_the_reason_names_the_member_that_opened_the_session(replies, code, facts):
+    reason = why_unknown(2 << 56 | 77, 9, replies)
+    assert reason.code == code
+    assert_facts(reason.text, *facts)
+    assert ("2" in reason.text) == (2 in facts)

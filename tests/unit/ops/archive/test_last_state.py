@@ -11,6 +11,7 @@ import apsw
 import pytest
 from machines import BEGIN_MS, EMPTY, Clock, Machine, Version, history_of, named, restored
 
+from tests.harness.errors import assert_facts, raises
 from zkd import cli
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
@@ -93,7 +94,7 @@ def test_the_snapshot_of_a_stopped_member_is_not_the_last_state(site: Site) -> N
     stopped.backup(serving=False, snapshot=True)
     assert restored(site.to) == ahead.version.names()
     assert restored(site.to, time_ms=missed.time_ms + 1) == missed.names()
-    with pytest.raises(OperatorError, match="is not available"):
+    with raises("moment_unavailable"):
         restored(site.to, time_ms=site.clock.ms - 1)
 
 
@@ -199,13 +200,13 @@ def test_another_ensemble_at_the_same_place_is_refused_until_it_takes_over(
     original, before = machine.copy(site.path()), site.files()
     (machine.data / "backup").rename(site.path())
     machine.install(EMPTY, ids[1]).write(site.clock, writes)
-    with pytest.raises(OperatorError, match=r"(?s)another ensemble.*--from-backup.*--take-over"):
+    with raises("other_ensemble", "--from-backup", "--take-over"):
         machine.backup()
     assert site.files() == before
     machine.backup(take_over=True)
     assert not machine.backup().contenders
     assert restored(site.to) == machine.version.names()
-    with pytest.raises(OperatorError, match="taken over"):
+    with raises("taken_over"):
         original.backup()
     original.backup(take_over=True)
     assert restored(site.to) == original.version.names()
@@ -216,7 +217,7 @@ def test_a_fork_is_refused(site: Site) -> None:
     before, fork = site.files(), original.copy(site.path())
     for ensemble in (original.ensemble.forked(), named(2, original.ensemble.forked())):
         fork.rename(ensemble)
-        with pytest.raises(OperatorError, match="another ensemble"):
+        with raises("other_ensemble"):
             fork.backup()
     assert site.files() == before
 
@@ -238,7 +239,7 @@ def test_a_plain_copy_gets_its_own_timeline_and_both_are_warned(site: Site, firs
         assert restored(site.to, done.timeline) == machine.version.names()
     assert not original.backup(take_over=True).contenders
     assert restored(site.to) == original.version.names()
-    with pytest.raises(OperatorError, match="taken over"):
+    with raises("taken_over"):
         copy.backup()
 
 
@@ -262,7 +263,7 @@ def test_a_take_over_locks_out_the_copy_and_no_other_member(
     if before == "copy takes over":
         taker.backup()
         copy.backup(take_over=True)
-        with pytest.raises(OperatorError, match="taken over"):
+        with raises("taken_over"):
             fellow.backup()
     taker.write(site.clock)
     taker.flush()
@@ -272,7 +273,7 @@ def test_a_take_over_locks_out_the_copy_and_no_other_member(
         fellow.write(site.clock, lead)
     for _ in range(2):
         assert not fellow.backup().contenders
-        with pytest.raises(OperatorError, match="taken over"):
+        with raises("taken_over"):
             copy.backup()
         last = max(taker.version, fellow.version, key=lambda one: one.zxid)
         assert restored(site.to) == last.names()
@@ -287,7 +288,7 @@ def test_a_copy_that_has_all_transactions_of_the_taker_is_locked_out(site: Site)
     copy.write(site.clock)
     copy.backup()
     original.backup(take_over=True)
-    with pytest.raises(OperatorError, match="taken over"):
+    with raises("taken_over"):
         copy.backup()
     assert restored(site.to) == original.version.names()
 
@@ -328,7 +329,7 @@ def test_a_restored_server_continues_the_backup_unless_the_original_lives_on(
     assert restored(site.to) == restored(site.to, time_ms=site.clock.ms) == new.version.names()
     original.write(site.clock)
     assert original.backup().contenders
-    with pytest.raises(OperatorError, match=r"(?s)latest state.*--timeline"):
+    with raises("moment_ambiguous", "--timeline"):
         restored(site.to)
     original.backup(take_over=True)
     assert restored(site.to) == original.version.names()
@@ -405,13 +406,13 @@ def test_a_damaged_tree_gets_neither_into_a_backup_nor_into_the_history(site: Si
     machine.flush()
     with closing(apsw.Connection(str(machine.data / "tree-1.db"))) as db:
         db.execute("UPDATE node SET data = x'01' WHERE name = ?", (machine.version.name,))
-    before, said = site.files(), f"{machine.version.name} does not match its checksum"
-    with pytest.raises(OperatorError, match=said) as raised:
+    before = site.files()
+    with raises("row_damaged", machine.version.name) as raised:
         machine.backup(snapshot=True)
     assert raised.value.where == str(machine.data / "tree-1.db")
     assert site.files() == before
     with closing(ServerTimeline(machine.data, machine.data, omit=omit)) as server:
-        with pytest.raises(OperatorError, match=said):
+        with raises("row_damaged", machine.version.name):
             server.put_snapshot(server.store)
         assert server.store.names() == []
 
@@ -430,8 +431,8 @@ def test_a_restore_prints_what_it_has_chosen(
     assert cli.main([*restore, str(site.path())]) == 0
     lines = capsys.readouterr().out.splitlines()
     when = "2027-01-15T08:00:20.000Z"
-    assert f"(0x2, {when}, timeline {first}, ensemble ID {named(1)})" in lines[0]
-    assert lines[1].startswith(f"skipped timeline {second} (ensemble ID {named(2)}, ")
+    assert_facts(lines[0], "0x2", when, first, named(1))
+    assert_facts(lines[1], second, named(2))
     assert cli.main([*restore, str(site.path()), "--json"]) == 0
     chosen = {"time": when, "timeline": first, "ensemble_id": named(1).id, "passed_over": [second]}
     assert chosen.items() <= json.loads(capsys.readouterr().out).items()
@@ -492,7 +493,7 @@ def test_a_server_without_its_data_is_refused_where_files_cannot_be_read(
     machine.backup()
     before = site.files()
     machine.install(EMPTY, after_loss).write(site.clock)
-    with pytest.raises(OperatorError, match=r"(?s)another ensemble.*--take-over"):
+    with raises("other_ensemble", "--take-over"):
         machine.backup()
     assert site.files() == before
     machine.backup(take_over=True)

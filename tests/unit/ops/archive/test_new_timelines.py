@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from machines import EMPTY, Clock, Machine, Version, history_of, named, restored
 
+from tests.harness.errors import raises
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.ops.archive import recording
@@ -115,7 +116,8 @@ def test_a_beginning_without_a_snapshot_is_a_gap(machine, clock, ended: bool) ->
         restore(machine, 3)
     first, second = machine.backup(), machine.backup()
     assert (first.gap, second.gap) == (True, False)
-    assert all("has a gap" in "".join(warnings_of(done)) for done in (first, second))
+    for done in (first, second):
+        assert "backup_gap" in [warning.code for warning in warnings_of(done)]
     holds(machine, [])
 
 
@@ -188,7 +190,7 @@ def test_what_a_snapshot_from_the_leader_skips_is_a_gap(
     holds(machine, versions + skipped * is_covered)
     for version in [] if is_covered else skipped[:-1]:
         for moment in ({"zxid": version.zxid}, {"time_ms": version.time_ms + 1}):
-            with pytest.raises(OperatorError, match="is not available"):
+            with raises("moment_unavailable"):
                 restored(machine.to, **moment)
 
 

@@ -57,10 +57,9 @@ def test_a_shortfall_because_of_a_gap_does_not_blame_the_size(recorded):
     recorded.machine.purge()
     recorded.machine.write(recorded.clock)
     warnings = recorded.work()
-    assert "enlarge the volume" in warnings["history.gap"]["mend"]
     assert "log.retain" in warnings["history.gap"]["mend"]
     assert "history.gap" in warnings["history.short"]["mend"]
-    assert "raise the size" not in warnings["history.short"]["mend"]
+    assert "history.retain" not in warnings["history.short"]["mend"]
 
 
 def test_a_purge_between_two_segments_is_logged(recorded, monkeypatch):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from archives import NAME, archive, body, segment
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -40,7 +40,7 @@ def test_other_data_are_no_segment(data: bytes) -> None:
 
 
 def test_a_later_format_is_named() -> None:
-    with pytest.raises(OperatorError, match="archive format 2"):
+    with raises("unknown_format", 2):
         Segment.decode(b'{"format": 2}\n', "")
 
 
@@ -53,7 +53,7 @@ def test_overlapping_segments_give_each_transaction_once(tmp_path: Path) -> None
     (timeline,) = timelines(archive(tmp_path, (0, 3), (3, 5), (0, 6), (4, 9), (12, 14)))
     zxids = [zxid_of(one) for found in timeline.segments(2, 13) for one in found]
     assert zxids == [3, 4, 5, 6, 7, 8, 9, 13]
-    with pytest.raises(Damaged, match="after 0x9 up to 0xc are missing"):
+    with raises("log_gap", "0x9", "0xc", kind=Damaged):
         list(timeline.unbroken(2, 13))
 
 
@@ -66,7 +66,7 @@ def test_times_are_known_where_a_tree_and_all_later_transactions_are(
 ) -> None:
     history = ArchiveHistory(timelines(archive(tmp_path, (0, 3), (3, 5), (8, 12), 10)), "")
     if zxid is None:
-        with pytest.raises(OperatorError, match=r"(?s)is not available.*\(0xa to 0xc\)"):
+        with raises("moment_unavailable", "0xa", "0xc"):
             history.find(Moment(time_ms=time_ms))
     else:
         assert history.find(Moment(time_ms=time_ms)).zxid == zxid
@@ -77,7 +77,7 @@ def test_the_manifest_says_how_long_nothing_followed_and_what_is_missing(tmp_pat
     put_manifest(store, NAME, Manifest(ServerOrigin("zk1", "/d"), 3, 9000))
     assert ArchiveHistory(timelines(store), "").find(Moment(time_ms=9000)).zxid == 3
     put_manifest(store, NAME, Manifest(ServerOrigin("zk1", "/d"), 4, 9000))
-    with pytest.raises(OperatorError, match="is not available"):
+    with raises("moment_unavailable"):
         ArchiveHistory(timelines(store), "").find(Moment())
 
 
@@ -86,7 +86,7 @@ def test_the_moment_before_an_epoch_is_the_end_of_the_last_one(tmp_path: Path) -
     put_segment(store, NAME, Segment.of(3, [body(1 << 32 | 1, time_ms=4000)]))
     history = ArchiveHistory(timelines(store), "")
     assert history.find(Moment(1 << 32)).zxid == 3
-    with pytest.raises(OperatorError, match="is not available"):
+    with raises("moment_unavailable"):
         history.find(Moment(4))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.cli.backup import verify
 from zkd.config import Config, load
 from zkd.ops.backup import status
@@ -20,39 +20,40 @@ def config(folder: Path, **keys: str) -> Config:
 
 
 @pytest.mark.parametrize(
-    ("keys", "words"),
+    ("keys", "code", "facts"),
     [
-        ({}, "no backup destination is configured"),
-        ({"to": "s3://bucket"}, "not an absolute path"),
-        ({"to": "/srv", "put": "cat > {name}"}, "backup.to and backup.put are both set"),
-        ({"to": "/srv", "name": "vault"}, "backup.to and backup.name are both set"),
-        ({"put": "cat > {name}", "name": "../vault"}, "backup.name is not a valid name"),
-        ({"put": "cat > file"}, "does not contain {name}"),
-        ({"put": "cat > {name}"}, "backup.get is not set"),
+        ({}, "missing_key", ["backup.to", "backup.put"]),
+        ({"to": "s3://bucket"}, "relative_path", ["backup.to"]),
+        ({"to": "/srv", "put": "cat > {name}"}, "conflicting_keys", ["backup.to", "backup.put"]),
+        ({"to": "/srv", "name": "vault"}, "conflicting_keys", ["backup.to", "backup.name"]),
+        ({"put": "cat > {name}", "name": "../vault"}, "invalid_value", ["backup.name"]),
+        ({"put": "cat > file"}, "invalid_value", ["backup.put", "{name}"]),
+        ({"put": "cat > {name}"}, "missing_key", ["backup.get"]),
     ],
 )
-def test_wrong_keys_are_named(tmp_path: Path, keys: dict[str, str], words: str) -> None:
-    with pytest.raises(OperatorError) as raised:
+def test_wrong_keys_are_named(
+    tmp_path: Path, keys: dict[str, str], code: str, facts: list[str]
+) -> None:
+    with raises(code, *facts):
         configured_store(config(tmp_path, **keys))
-    assert words in raised.value.what
 
 
 @pytest.mark.parametrize(
-    ("command", "words"),
+    ("command", "facts"),
     [
-        ("echo no such bucket >&2; exit 3", "failed with exit status 3: no such bucket"),
-        ("printf '%0700d is denied' 1 >&2; exit 1", r"status 1: \[\.\.\.\] is denied"),
-        ("echo connecting >&2; sleep 60", "made no progress for 300ms and was terminated"),
+        ("echo no such bucket >&2; exit 3", [3, "no such bucket"]),
+        ("printf '%0700d is denied' 1 >&2; exit 1", [1, "[...] is denied"]),
+        ("echo connecting >&2; sleep 60", ["300ms", "backup.timeout", "connecting"]),
     ],
 )
 def test_a_file_whose_command_fails_is_not_listed_and_is_sent_again(
-    tmp_path: Path, command: str, words: str
+    tmp_path: Path, command: str, facts: list[object]
 ) -> None:
     broken = tmp_path / "broken"
     broken.touch()
     put = f"SECRET=s3cret; if [ -e {broken} ]; then {command}; fi; cat > {tmp_path}/{{name}}"
     destination = destination_of(config(tmp_path, put=put, timeout="300ms"))
-    with destination.state.locked(""), pytest.raises(OperatorError, match=words) as raised:
+    with destination.state.locked(""), raises("command_failed", *facts) as raised:
         destination.store.put("file", [b"all ", b"of it"])
     assert "s3cret" not in str(raised.value) + destination.store.where
     assert destination.names() == []
@@ -65,14 +66,14 @@ def test_a_file_whose_command_fails_is_not_listed_and_is_sent_again(
 
 def test_a_command_that_succeeds_without_reading_has_stored_nothing(tmp_path: Path) -> None:
     destination = destination_of(config(tmp_path, put="echo {name}"))
-    with destination.state.locked(""), pytest.raises(OperatorError, match="read only 0 of 4 bytes"):
+    with destination.state.locked(""), raises("command_failed", 0, 4, "/dev/stdin"):
         destination.store.put("file", [b"data"])
     assert destination.names() == []
 
 
 def test_output_of_a_command_that_then_fails_is_an_error(tmp_path: Path) -> None:
     store = configured_store(config(tmp_path, get="echo {name}; exit 1"))
-    with store.open("file") as stream, pytest.raises(OperatorError, match="exit status 1"):
+    with store.open("file") as stream, raises("command_failed", "backup.get", 1):
         stream.read()
 
 
@@ -132,5 +133,5 @@ def test_a_verification_of_a_named_destination_is_recorded_only_for_a_named_serv
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("os.nice", lambda _: 0)
     done = CliRunner().invoke(verify, [*[str(service)] * is_named, "--to", str(empty)])
-    assert "no backup found" in str(done.exception)
+    assert done.exception.code == "no_backup"
     assert any(path.is_file() for path in data.rglob("*")) is is_named

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import os
-import re
 import socket
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error, assert_facts, raises
 from zkd import cli
-from zkd.base.errors import OperatorError
 from zkd.cli import options
 from zkd.ops.client.access import Access
 from zkd.ops.client.profile import BYTES_MAX, Profile, named_profile, read_profile
@@ -37,32 +36,31 @@ def test_a_profile_as_editors_save_it(tmp_path: Path, encoding: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "what", "line", "mend"),
+    ("text", "code", "line", "facts"),
     [
-        ("server=a:1", "unknown key server", ":1", "did you mean servers?"),
-        ("servers=a:1\nservers=b:1", "already set on line 1", ":2", "remove one"),
-        ("servers=a:x", "not a valid server address", ":1", "HOST:PORT"),
-        ("servers=", "has no value", ":1", "set it"),
-        ("ca=none.pem", "there is no file", ":1", "the profile's directory"),
-        ("auth=ann", "SCHEME:CREDENTIAL", ":1", "sasl:USER"),
-        ("password.file=profile", "but auth is not", ":1", "auth=sasl:USER"),
-        ("hostname.verification=no", "cannot be 'no'", ":1", "true or false"),
-        ("dataDir=/data", "a server configuration", ":1", "without --profile"),
-        ("ca=C:\\users", "not a valid escape", ":1", "backslash"),
-        ("hunter2", "this is not KEY=VALUE", ":1", "the valid keys are"),
-        ("# nothing", "is empty", "", "servers="),
-        pytest.param("#" * (BYTES_MAX + 1), "limit of 65536 bytes", "", "another", id="large"),
+        ("server=a:1", "unknown_key", ":1", ["servers"]),
+        ("servers=a:1\nservers=b:1", "duplicate_key", ":2", ["servers", "line 1"]),
+        ("servers=a:x", "invalid_address", ":1", ["'a:x'", "HOST:PORT"]),
+        ("servers=", "missing_key", ":1", ["servers"]),
+        ("ca=none.pem", "not_found", ":1", ["none.pem"]),
+        ("auth=ann", "invalid_value", ":1", ["SCHEME:CREDENTIAL", "sasl:USER"]),
+        ("password.file=profile", "missing_key", ":1", ["password.file", "auth=sasl:USER"]),
+        ("hostname.verification=no", "invalid_value", ":1", ["'no'", "true", "false"]),
+        ("dataDir=/data", "unknown_format", ":1", ["CONFIG", "--profile"]),
+        ("ca=C:\\users", "invalid_syntax", ":1", ["\\\\"]),
+        ("hunter2", "invalid_syntax", ":1", ["KEY=VALUE", "password.file"]),
+        ("# nothing", "missing_key", "", ["servers="]),
+        pytest.param("#" * (BYTES_MAX + 1), "too_large", "", [BYTES_MAX], id="large"),
     ],
 )
 def test_a_mistake_has_what_where_and_a_remedy(
-    tmp_path: Path, text: str, what: str, line: str, mend: str
+    tmp_path: Path, text: str, code: str, line: str, facts: list[object]
 ) -> None:
     path = written(tmp_path / "profile", text)
-    with pytest.raises(OperatorError) as refused:
+    with raises(code, *facts) as refused:
         read_profile(path)
-    assert what in refused.value.what
     assert refused.value.where == f"{path}{line}"
-    assert mend in refused.value.mend
+    assert refused.value.mend
 
 
 @pytest.mark.parametrize(("mode", "warnings"), [(0o640, 0), (0o644, 2)])
@@ -73,7 +71,7 @@ def test_files_that_every_user_can_read_get_a_warning(
     path = written(tmp_path / "profile", "auth=digest:ann\npassword.file=secret", mode)
     said: list[str] = []
     assert Access(named=read_profile(path, said.append), warn=said.append).logins
-    assert "".join(said).count("to fix it: chmod o= ") == warnings
+    assert "".join(said).count("chmod o= ") == warnings
 
 
 def test_the_command_line_wins(tmp_path: Path) -> None:
@@ -91,7 +89,7 @@ def test_a_profiles_login_goes_in_the_clear_only_to_its_servers() -> None:
     assert plain.for_session("A:2181/app") == ("A:2181/app", login)
     assert plain.for_session("c:1,b:2/app") == ("b:2/app", login)
     assert plain.for_session("a:1") == ("a:1", ())
-    assert re.search(r"not sent .*a:1", said[0])
+    assert_facts(said[0], "a:1")
     secure = Access(named=Profile(Path("p"), "a:1", ca="ca.pem", auth="digest:ann:x"))
     assert secure.for_session("c:1") == ("c:1", login)
     of_another_ca = replace(secure, ca="other.pem")
@@ -188,7 +186,7 @@ def test_a_profile_of_other_servers_never_means_the_service(
     assert default().files.source == service
     for servers in ("127.0.0.1:2", "192.0.2.1:1"):  # no connection is made
         written(service.with_name("p"), f"servers={servers}")
-        with pytest.raises(OperatorError, match=rf"not list .*{service}"):
+        with raises("server_not_in_profile", service):
             _ = default().files
 
 
@@ -214,14 +212,14 @@ def test_a_workstation_has_no_files_of_a_server(
     monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", tmp_path / "none")
     monkeypatch.setenv("ZKD_PROFILE", str(written(tmp_path / "p", "servers=127.0.0.1:1")))
     assert cli.main(words.split()) == 2
-    assert "only addresses" in " ".join(capsys.readouterr().err.split())
+    assert_error(" ".join(capsys.readouterr().err.split()), "config_required")
     assert [path.name for path in tmp_path.iterdir()] == ["p"]
 
 
 def test_a_path_of_windows(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError) as raised:
+    with raises("not_found") as raised:
         read_profile(written(tmp_path / "p", "ca=keys\\ca.pem\r\n"))
-    assert "separate directories with /" in raised.value.mend
+    assert "/" in raised.value.mend
 
 
 def test_a_server_in_place_of_the_shells_command(capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,8 +6,8 @@ import os
 
 import pytest
 
+from tests.harness.errors import assert_error, raises
 from zkd import cli
-from zkd.base.errors import OperatorError
 from zkd.ops.client.addresses import config_in
 from zkd.ops.client.target import Target
 
@@ -22,7 +22,7 @@ def test_an_empty_argument_does_not_name_the_default_files(tmp_path, monkeypatch
     """It is usually a shell variable that is not set."""
     monkeypatch.chdir(tmp_path)
     assert cli.main(["leader", "move", "1", ""]) == 2
-    assert "no such file" in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, "not_found")
 
 
 def test_an_address_works_in_a_directory_that_is_closed(tmp_path, monkeypatch) -> None:
@@ -49,5 +49,5 @@ def test_a_directory_does_not_hide_the_host_of_its_name(tmp_path, monkeypatch) -
     (tmp_path / "localhost").mkdir()
     assert config_in("localhost") is None
     for path in ("./localhost", "localhost/", "."):
-        with pytest.raises(OperatorError, match="this directory"):
+        with raises("no_data", path):
             config_in(path)

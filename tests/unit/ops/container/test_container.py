@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import raises
 from tests.project.installs.kubelet import objects
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
@@ -127,27 +128,28 @@ def test_variables_without_effect_are_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("environ", "where", "what"),
+    ("environ", "where", "code", "facts"),
     [
-        ({"ZOO_TICK_TIME": "soon"}, "ZOO_TICK_TIME", "not a duration"),
-        ({"ZOO_MY_ID": "one"}, "ZOO_MY_ID", "not a valid server ID"),
-        ({"ZOO_MY_ID": "4", "ZOO_SERVERS": THREE}, "ZOO_MY_ID", "4 is not a valid ID"),
-        ({"ZOO_SERVERS": "zk1,zk2"}, "ZOO_SERVERS", "'zk1' is not a valid server address"),
-        ({"ZOO_SERVERS": "server.1=zk1:2888"}, "ZOO_SERVERS", "zk1"),
-        ({"ZOO_SERVERS": f"{THREE} server.1=a:1:2"}, "ZOO_SERVERS", "server.1 appears twice"),
-        ({"ZOO_CFG_EXTRA": "a=b hunter2"}, "ZOO_CFG_EXTRA", "entry 2 is not KEY=VALUE"),
-        ({"ZOO_ADMINSERVER_ENABLED": "maybe"}, "ZOO_ADMINSERVER_ENABLED", "neither"),
-        ({"ZOO_ENABLE_AUTH": "yes"}, "ZOO_ENABLE_AUTH", "without the protection"),
-        ({"ZOO_TLS_QUORUM_ENABLE": "true"}, "ZOO_TLS_QUORUM_ENABLE", "without the protection"),
-        ({"hostname": "zkd"}, "zkd", "does not end in a number"),
-        ({"hostname": "zkd-0", "ZOO_MY_ID": "1"}, "ZOO_MY_ID", "both set the server ID"),
+        ({"ZOO_TICK_TIME": "soon"}, "ZOO_TICK_TIME", "invalid_value", ["soon"]),
+        ({"ZOO_MY_ID": "one"}, "ZOO_MY_ID", "invalid_myid", ["'one'"]),
+        ({"ZOO_MY_ID": "4", "ZOO_SERVERS": THREE}, "ZOO_MY_ID", "invalid_myid", [4]),
+        ({"ZOO_SERVERS": "zk1,zk2"}, "ZOO_SERVERS", "invalid_address", ["'zk1'"]),
+        ({"ZOO_SERVERS": "server.1=zk1:2888"}, "ZOO_SERVERS", "invalid_value", ["zk1"]),
+        ({"ZOO_SERVERS": f"{THREE} server.1=a:1:2"}, "ZOO_SERVERS", "duplicate_key", ["server.1"]),
+        ({"ZOO_CFG_EXTRA": "a=b hunter2"}, "ZOO_CFG_EXTRA", "invalid_syntax", [2, "KEY=VALUE"]),
+        ({"ZOO_ADMINSERVER_ENABLED": "maybe"}, "ZOO_ADMINSERVER_ENABLED", "invalid_value", []),
+        ({"ZOO_ENABLE_AUTH": "yes"}, "ZOO_ENABLE_AUTH", "unsupported", []),
+        ({"ZOO_TLS_QUORUM_ENABLE": "true"}, "ZOO_TLS_QUORUM_ENABLE", "unsupported", []),
+        ({"hostname": "zkd"}, "zkd", "invalid_myid", ["--id-from-hostname"]),
+        ({"hostname": "zkd-0", "ZOO_MY_ID": "1"}, "ZOO_MY_ID", "conflicting_keys", []),
     ],
 )
-def test_a_fault_names_its_variable_and_leaves_no_file(start, tmp_path, environ, where, what):
-    with pytest.raises(OperatorError) as raised:
+def test_a_fault_names_its_variable_and_leaves_no_file(
+    start, tmp_path, environ, where, code, facts
+):
+    with raises(code, *facts) as raised:
         start(**environ)
     assert raised.value.where == where
-    assert what in raised.value.what
     assert "hunter2" not in str(raised.value)
     assert list(tmp_path.glob("data/*")) == []
 
@@ -162,10 +164,10 @@ def test_the_volume_of_another_server_is_refused(start) -> None:
 def test_files_that_are_in_the_way_are_refused(start, tmp_path) -> None:
     (tmp_path / "data").mkdir()
     (tmp_path / "data/zoo.cfg").write_text("mine")
-    with pytest.raises(OperatorError, match="was not generated"):
+    with raises("file_exists", "/conf/zoo.cfg"):
         start()
     (tmp_path / "conf/zoo.cfg").mkdir()
-    with pytest.raises(OperatorError, match="is a directory"):
+    with raises("not_a_file"):
         start()
 
 
@@ -221,16 +223,13 @@ def test_one_server_line_with_the_client_port_is_enough(start) -> None:
     assert (config.distributed, config.my_id, config.listen_port) == (False, 1, 2182)
 
 
-@pytest.mark.parametrize(
-    ("myid", "what"), [(None, "myid does not exist"), ("2", "no server.2 line")]
-)
-def test_a_port_that_depends_on_myid_is_not_reported_as_missing(tmp_path, myid, what) -> None:
+@pytest.mark.parametrize(("myid", "code"), [(None, "myid_missing"), ("2", "invalid_myid")])
+def test_a_port_that_depends_on_myid_is_not_reported_as_missing(tmp_path, myid, code) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nserver.1=zk1:2888:3888;2181\n")
     if myid is not None:
         (tmp_path / "myid").write_text(myid)
     (fault,) = configuration.examine(tmp_path / "zoo.cfg").errors
-    assert fault.key == "myid"
-    assert what in fault.what
+    assert (fault.key, fault.code) == ("myid", code)
 
 
 def test_bitnami_gives_any_key_a_variable(start) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from zkd.ops.diagnosis import member_callers as members
 
 
@@ -24,7 +25,7 @@ def test_a_command_that_hangs_is_ended_with_its_children(
         assert select.select([reader], [], [], 10)[0], "a child still has the pipe open"
     assert not commands
     (printed,) = warnings
-    assert "server 2 did not respond" in printed
+    assert_facts(printed, "server 2")
     assert "backup" not in printed
 
 

@@ -59,9 +59,9 @@ def test_the_check_fails_if_members_refuse_the_name(
         handshake(*sides, host)
     (found,) = checked(own, ca.trusted, host)
     assert found.level is Level.ERROR
-    assert f"not valid for {host}" in found.what
+    assert (found.code, host in found.what) == ("wrong_host", True)
     assert "ssl.quorum.hostnameVerification=false" in found.mend
-    assert ("reverse DNS" in found.mend) == (host == "127.0.0.1")
+    assert ("DNS" in found.mend) == (host == "127.0.0.1")
     assert checked(own, ca.trusted, host, "ssl.quorum.hostnameVerification=false") == []
 
 

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from tests.harness.errors import (
+    assert_reasons,
+    raises,
+)
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
 from zkd.ops.client.server_status import ServerStatus
-from zkd.ops.ensemble import changes
+from zkd.ops.ensemble import changes, reconfigure
 from zkd.ops.ensemble.changes import Grouping, MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
 from zkd.ops.ensemble.member import MemberInfo
-from zkd.telemetry.status.reasons import received
+from zkd.telemetry.status.reasons import NO_LEADER, NO_REASON, Reason
 
 THREE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in (1, 2, 3)))
 FIVE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in range(1, 6)))
@@ -35,7 +39,7 @@ def test_a_new_server_gets_the_client_port_of_the_others() -> None:
 
 def test_a_tls_port_that_the_list_cannot_take_is_refused() -> None:
     before = parse_membership("server.1=h1:2888:3888\nserver.2=h2:2888:3888")
-    with pytest.raises(ValueError, match="secureClientPort"):
+    with raises("no_change", "secureClientPort"):
         changes.substitute(before, 1, line("1=h1:2888:3888;;2291"), Grouping())
 
 
@@ -53,11 +57,11 @@ def test_a_lost_server_leaves_before_another_host_gets_its_number() -> None:
     made = changes.vacate(THREE, 3, new, Grouping())
     assert made.request() == (None, "3", None)
     assert made.successor == (new, Grouping())
-    assert re.search(r"server 3 .*already down", next(changes.remarks(made)))
+    assert_reasons(changes.remarks(made), ["member_down"], 3)
     grouped = changes.vacate(GROUPS, 6, changes.read_line("h9:1:2", 2181, 6), Grouping())
     assert grouped.successor is not None
     assert grouped.successor[1] == Grouping(2, 2), "that of the lost one"
-    with pytest.raises(ValueError, match="both use h2"):
+    with pytest.raises(ValueError, match="h2"):
         changes.vacate(THREE, 3, changes.read_line("h2:2888:3888", 2181, 3), Grouping())
 
 
@@ -124,7 +128,7 @@ def test_with_groups_all_lines_are_sent() -> None:
     assert "group.2=4:5," in members
     assert "server.6" not in members
     assert "weight.6" not in members
-    with pytest.raises(ValueError, match="--group for server 7: the groups are 1, 2"):
+    with raises("missing_key", "--group", 7, "1, 2"):
         changes.add(GROUPS, [line("7=h7:1:2")], Grouping())
     added = changes.add(GROUPS, [line("7=h7:1:2")], Grouping(group=1, weight=3))
     assert (added.after.groups[1], added.after.weights[7]) == ((1, 2, 3, 7), 3)
@@ -132,138 +136,124 @@ def test_with_groups_all_lines_are_sent() -> None:
     assert (other.after.groups[2], other.after.weights[7]) == ((4, 5, 7), 2)
 
 
+def add(*lines: str, group: int | None = None) -> MembershipChange:
+    return changes.add(THREE, list(map(line, lines)), Grouping(group))
+
+
+def replace_3(text: str) -> MembershipChange:
+    return changes.substitute(THREE, 3, line(text), Grouping())
+
+
 @pytest.mark.parametrize(
-    ("make", "mistake"),
+    ("make", "code", "facts"),
     [
-        (lambda: line("4=h4:2888:3888:observr"), "'observr' is neither participant nor observer"),
-        (lambda: line("4=h4:2888:3888:2181"), "before the client port: 'h4:2888:3888;2181'"),
-        (lambda: line("h4:2888:3888"), "has no server ID"),
-        (lambda: line("four=h4:2888:3888"), "'four' is not a server ID"),
-        (lambda: line("4=h4:2888"), "does not have the form"),
-        (
-            lambda: changes.add(THREE, [line("3=h4:2888:3888")], Grouping()),
-            "server 3 already exists",
-        ),
-        (lambda: changes.add(THREE, [line("4=h3:2888:3888")], Grouping()), "both use h3"),
-        (
-            lambda: changes.add(THREE, [line("4=h4:2181:3888")], Grouping()),
-            "port 2181 both for clients",
-        ),
-        (
-            lambda: changes.add(THREE, [line("4=a:1:2"), line("4=b:1:2")], Grouping()),
-            "specified twice",
-        ),
-        (lambda: changes.add(THREE, [line("4=h4:2888:3888")], Grouping(1)), "has no groups"),
-        (lambda: changes.remove(THREE, [3, 3]), "specified twice"),
-        (lambda: changes.remove(THREE, [7]), "no server 7: the members are 1, 2, 3"),
-        (lambda: changes.remove(THREE, [1, 2, 3]), "0 participants would remain"),
-        (
-            lambda: changes.substitute(THREE, 3, line("2=h9:1:2"), Grouping()),
-            "server 2 already exists",
-        ),
-        (
-            lambda: changes.substitute(THREE, 3, line("3=h3:2888:3888"), Grouping()),
-            "needs no reconfiguration",
-        ),
-        (lambda: changes.substitute(THREE, 3, line("3=h9:1:2"), Grouping()), "add --write FILE"),
-        (lambda: changes.give_role(THREE, 3, PARTICIPANT, 1), "is already a voter"),
+        (lambda: line("4=h4:2888:3888:observr"), "invalid_membership", ["'observr'"]),
+        (lambda: line("4=h4:2888:3888:2181"), "invalid_syntax", ["'h4:2888:3888;2181'"]),
+        (lambda: line("h4:2888:3888"), "invalid_syntax", ["N=HOST"]),
+        (lambda: line("four=h4:2888:3888"), "invalid_value", ["'four'"]),
+        (lambda: line("4=h4:2888"), "invalid_membership", ["h4:2888"]),
+        (lambda: add("3=h4:2888:3888"), "member_exists", ["zkd ensemble replace 3"]),
+        (lambda: add("4=h3:2888:3888"), "invalid_membership", [3, 4, "h3"]),
+        (lambda: add("4=h4:2181:3888"), "duplicate_port", [2181]),
+        (lambda: add("4=a:1:2", "4=b:1:2"), "duplicate_name", [4]),
+        (lambda: add("4=h4:2888:3888", group=1), "conflicting_keys", ["--group"]),
+        (lambda: changes.remove(THREE, [3, 3]), "duplicate_name", [3]),
+        (lambda: changes.remove(THREE, [7]), "no_such_member", [7, "1, 2, 3"]),
+        (lambda: changes.remove(THREE, [1, 2, 3]), "invalid_membership", [0]),
+        (lambda: replace_3("2=h9:1:2"), "member_exists", [2, "h2"]),
+        (lambda: replace_3("3=h3:2888:3888"), "no_change", ["server.3"]),
+        (lambda: replace_3("3=h9:1:2"), "member_exists", ["--write"]),
+        (lambda: changes.give_role(THREE, 3, PARTICIPANT, 1), "no_change", [3]),
     ],
 )
-def test_a_mistake_is_named(make, mistake: str) -> None:
-    with pytest.raises(ValueError, match=mistake):
-        make()
+def test_a_mistake_is_named(make, code: str, facts: list[object], monkeypatch) -> None:
+    monkeypatch.setattr(reconfigure, "plain_port", lambda *_: None)
+    ensemble = SimpleNamespace(membership=THREE)
+    with raises(code, *facts):
+        reconfigure.plain_change(lambda *_: make(), ensemble, None, allow_plain=True)
 
 
 @pytest.mark.parametrize(
-    ("made", "running", "reason"),
+    ("made", "running", "codes", "facts"),
     [
-        (changes.remove(THREE, [3]), {1, 2, 3}, ""),
-        (changes.remove(THREE, [3]), {1, 2}, ""),
-        (changes.remove(THREE, [2, 3]), {1, 2, 3}, "2 of 3 voters would be removed at once"),
-        (changes.remove(THREE, [3]), {1, 3}, "not up to date: 2"),
-        (changes.remove(FIVE, [4, 5]), {1, 2, 3, 4, 5}, ""),
-        (changes.add(THREE, [line("4=h4:1:2")], Grouping()), {1, 2}, "not up to date: 3, 4"),
+        (changes.remove(THREE, [3]), {1, 2, 3}, [], []),
+        (changes.remove(THREE, [3]), {1, 2}, [], []),
+        (changes.remove(THREE, [2, 3]), {1, 2, 3}, ["quorum_removed"], [2, 3]),
+        (changes.remove(THREE, [3]), {1, 3}, ["no_quorum"], [2]),
+        (changes.remove(FIVE, [4, 5]), {1, 2, 3, 4, 5}, [], []),
+        (add("4=h4:1:2"), {1, 2}, ["no_quorum"], ["3, 4"]),
     ],
 )
 def test_what_would_lose_the_quorum_is_refused(
-    made: MembershipChange, running: set[int], reason: str
+    made: MembershipChange, running: set[int], codes: list[str], facts: list[object]
 ) -> None:
-    found = " ".join(changes.refusals(made, running))
-    assert reason in found
-    assert bool(found) == bool(reason)
+    assert_reasons(changes.refusals(made, running), codes, *facts)
 
 
 def test_a_fourth_voter_helps_nobody() -> None:
     made = changes.add(THREE, [line("4=h4:2888:3888")], Grouping())
-    (remark,) = changes.remarks(made)
-    assert re.match(r"4 voters .*failures.* 3\b.* add", remark)
-    assert "fault tolerance drops" in next(iter(changes.remarks(changes.remove(THREE, [3]))))
+    assert_reasons(changes.remarks(made), ["tolerance_unchanged"], 4, 3)
+    assert_reasons(changes.remarks(changes.remove(THREE, [3])), ["tolerance_lower"], 1, 0)
 
 
 @pytest.mark.parametrize(
-    ("election", "quorum", "mode", "fault"),
+    ("election", "quorum", "mode", "codes", "facts"),
     [
-        (OPEN, CLOSED, "follower", ""),
-        (OPEN, OPEN, "leader", ""),
-        (CLOSED, OPEN, "follower", "are swapped: 2888 is open, 3888 is not"),
-        (OPEN, OPEN, "follower", "port 2888 of h4 is open"),
-        (CLOSED, CLOSED, "follower", "nothing is listening on election port 3888 of h4"),
-        (SILENT, SILENT, "follower", "a firewall, or the host is down"),
-        (OPEN, CLOSED, "", "Start it first"),
+        (OPEN, CLOSED, "follower", [], []),
+        (OPEN, OPEN, "leader", [], []),
+        (CLOSED, OPEN, "follower", ["ports_swapped"], [2888, 3888]),
+        (OPEN, OPEN, "follower", ["ports_swapped"], [2888, "h4"]),
+        (CLOSED, CLOSED, "follower", ["port_closed"], [3888, "h4"]),
+        (SILENT, SILENT, "follower", ["port_silent"], [3888, "h4"]),
+        (OPEN, CLOSED, "", ["no_answer"], ["h4:2181"]),
     ],
 )
 def test_a_server_that_is_not_ready_cannot_join(
-    election: str, quorum: str, mode: str, fault: str
+    election: str, quorum: str, mode: str, codes: list[str], facts: list[object]
 ) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    status = ServerStatus("h4:2181", serving=bool(mode), facts={"mode": mode})
+    status = ServerStatus("h4:2181", serving=bool(mode), code="no_answer", facts={"mode": mode})
     member = MemberInfo(wanted, status, lag=0)
     reached = Reached(wanted.addresses[0], election, quorum)
-    found = " ".join(faults(Joiner(wanted, member, [reached])))
-    assert fault in found
-    assert bool(found) == bool(fault)
+    assert_reasons(faults(Joiner(wanted, member, [reached])), codes, *facts)
     unknown = replace(reached, unknown="Name or service not known")
-    (found,) = faults(Joiner(wanted, member, [unknown]))
-    assert re.search(rf"resolve h4: {unknown.unknown}", found)
+    found = faults(Joiner(wanted, member, [unknown]))
+    assert_reasons(found, ["unknown_host"], "h4", unknown.unknown)
 
 
 @pytest.mark.parametrize(
-    ("reason", "message"),
+    ("reason", "code", "facts"),
     [
-        ("it takes over the leader's data (following - discovery)", "Try again later"),
-        ("no leader: a quorum of the voting servers must be running", "must list all members"),
-        ("server 4 has data of epoch 5, but ...", "is not serving: server 4 has data of epoch 5"),
-        ("", "move version-2 out of its dataDir"),
+        (Reason("synchronizing", "(discovery)"), "synchronizing", ["(discovery)"]),
+        (NO_LEADER, "no_leader", []),
+        (Reason("epoch_conflict", "epoch 5"), "not_serving", ["epoch 5"]),
+        (NO_REASON, "not_serving", ["version-2", "dataDir"]),
     ],
 )
-def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, message: str) -> None:
+def test_a_server_that_runs_and_does_not_serve_is_told_apart(
+    reason: Reason, code: str, facts: list[str]
+) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = MemberInfo(
-        wanted, ServerStatus("h4:2181", waits=True, hindrance=received(reason, None))
-    )
-    (found,) = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
-    assert re.match(r"server 4 .*running .*h4:2181.* not serving", found)
-    assert message in found
+    member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
+    found = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
+    assert_reasons(found, [code], "server 4", "h4:2181", *facts)
 
 
-@pytest.mark.parametrize(
-    ("election", "other", "message"),
-    [
-        (OPEN, None, "if it is running, specify its client port after a semicolon"),
-        (OPEN, 1, "server 1 responds at h4:2181, not server 4"),
-        (CLOSED, None, "Start it first"),
-    ],
-)
-def test_a_wrong_client_port_is_named(election: str, other: int | None, message: str) -> None:
+def test_a_wrong_client_port_is_named() -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = MemberInfo(wanted, ServerStatus("h4:2181", error="no", other_id=other))
-    found = list(faults(Joiner(wanted, member, [Reached(wanted.addresses[0], election, CLOSED)])))
-    assert message in found[-1]
+
+    def found(election: str, other: int | None = None) -> list[Reason]:
+        status = ServerStatus("h4:2181", error="no", code="no_connection", other_id=other)
+        reached = Reached(wanted.addresses[0], election, CLOSED)
+        return list(faults(Joiner(wanted, MemberInfo(wanted, status), [reached])))
+
+    assert_reasons(found(OPEN, 1), ["other_server"], "h4:2181", "server 1", "server 4")
+    assert_reasons(found(OPEN), ["no_connection"], "h4:2181")
+    assert_reasons(found(CLOSED), ["port_closed", "no_connection"], "h4:2181")
+    assert len(found(OPEN)[-1].text) > len(found(CLOSED)[-1].text), "a hint if the server runs"
 
 
 def test_a_member_that_was_not_asked_is_not_called_down() -> None:
     made = changes.remove(THREE, [3])
-    (unknown,) = changes.refusals(made, {1}, unasked={2, 3})
-    assert "are unknown: 2. Specify the addresses" in unknown
-    (down,) = changes.refusals(made, {3}, unasked={2})
-    assert re.search(r"not serving.*: 1\. Start", down)
+    assert_reasons(changes.refusals(made, {1}, unasked={2, 3}), ["client_ports_unknown"], 2, "-s")
+    assert_reasons(changes.refusals(made, {3}, unasked={2}), ["no_quorum"], 1)

@@ -7,6 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.harness.errors import (
+    assert_facts,
+    assert_reasons,
+)
 from zkd.base.errors import OperatorError
 from zkd.cli.ensemble.command import (
     TITLES,
@@ -103,7 +107,7 @@ def test_a_member_that_does_not_answer_has_a_line_and_a_reason() -> None:
     assert (shown[2][""], shown[2]["Role"], shown[2]["Zxid"]) == ("3", "no response", "")
     silent, strength = remarks(found)
     assert silent == "server 3 (c:2181): Connection refused"
-    assert re.match(r"2 of 3 .*no failure", strength)
+    assert_facts(strength, 2, 3)
     assert as_object(found)["may_be_lost"] == 0
     assert [one["serving"] for one in as_object(found)["members"]] == [True, True, False]
 
@@ -112,10 +116,10 @@ def test_a_member_that_serves_proves_a_quorum() -> None:
     other = ServerStatus("a:2181", error="specify the address of server 2", other_id=1)
     found = ensemble(answered("a:2181", "follower"), other, other)
     assert row(found.members[1])[TITLES.index("Role")] == "not queried"
-    assert "a quorum exists" in remarks(found)[-1]
+    assert re.findall(r"\d+", remarks(found)[-1]) == ["1", "3", "1"], "the last is the witness"
     assert as_object(found)["quorum"]
     found.members[0].status = ServerStatus("a:2181", error="Connection refused")
-    assert remarks(found)[-1] == "0 of 3 voters are serving: no quorum"
+    assert re.findall(r"\d+", remarks(found)[-1]) == ["0", "3"]
     assert not as_object(found)["quorum"]
 
 
@@ -190,24 +194,22 @@ OWN = Held("here", 2, 0x200000005)
 
 
 @pytest.mark.parametrize(
-    ("lines", "running", "others", "reason"),
+    ("lines", "running", "others", "codes", "facts"),
     [
-        (THREE, [], [], ""),
-        (THREE, [2], [], "servers 1, 2 are a majority"),
-        (GROUPS, [2, 3, 4], [], ""),
-        (GROUPS, [2, 4, 5], [], "servers 1, 2, 4, 5 are a majority"),
-        (THREE, [], [Held("/b", 2, 0x200000005)], ""),
-        (THREE, [], [Held("/b", 2, 0x200000006)], "/b has newer transactions, up to 0x200000006"),
-        (THREE, [], [Held("/b", 1, 0x100000009)], ""),
-        (THREE, [], [Held("/b", 3, 0x100000009)], "run this command on that server instead"),
+        (THREE, [], [], [], []),
+        (THREE, [2], [], ["quorum_exists"], ["1, 2"]),
+        (GROUPS, [2, 3, 4], [], [], []),
+        (GROUPS, [2, 4, 5], [], ["quorum_exists"], ["1, 2, 4, 5"]),
+        (THREE, [], [Held("/b", 2, 0x200000005)], [], []),
+        (THREE, [], [Held("/b", 2, 0x200000006)], ["newer_data"], ["/b", "0x200000006"]),
+        (THREE, [], [Held("/b", 1, 0x100000009)], [], []),
+        (THREE, [], [Held("/b", 3, 0x100000009)], ["newer_data"], ["/b", 3]),
     ],
 )
 def test_a_new_ensemble_is_refused_while_there_is_a_better_way(
-    lines: str, running: list[int], others: list[Held], reason: str
+    lines: str, running: list[int], others: list[Held], codes: list[str], facts: list[object]
 ) -> None:
-    found = " ".join(refusals(parse_membership(lines), 1, running, OWN, others))
-    assert reason in found
-    assert bool(found) == bool(reason)
+    assert_reasons(refusals(parse_membership(lines), 1, running, OWN, others), codes, *facts)
 
 
 # -- the order of restarts, their hindrances, and their commands -----------------------------------
@@ -244,15 +246,15 @@ def test_what_hinders_a_restart_is_said_with_the_name_of_the_server() -> None:
     found = all_well(THREE, "follower", "leader", "leader")
     found.members[0].lag = 7
     leaders, behind = hindrances(found)
-    assert re.match(r"server 2 \(leader:2181\) .*server 3 \(leader:2181\) .*leaders", leaders)
-    assert re.match(r"server 1 \(follower:2181\) .*7 transactions", behind)
+    assert_reasons([leaders], ["several_leaders"], "server 2 (leader:2181)", "server 3 (leader:")
+    assert_reasons([behind], ["member_behind"], "server 1 (follower:2181)", 7)
     found = ensemble(
         answered("a", "leader"), answered("b", "follower"), ServerStatus("c", error="x")
     )
     found.members[0].lag = 0
     astray, down = hindrances(found)
-    assert re.match(r"server 2 \(b\) .*not following", astray)
-    assert re.match(r"server 3 \(c\) .*not serving: x", down)
+    assert_reasons([astray], ["no_leader"], "server 2 (b)")
+    assert_reasons([down], ["not_serving"], "server 3 (c)", ": x")
     assert [one.id for one in irreplaceable(found, found.members)] == [1, 2]
 
 

@@ -30,9 +30,13 @@ from zkd.tree.settings import TreeSettings
 def new_file(path: Path) -> Iterator[IO[bytes]]:
     """Yield a private file that gets its name when it is complete. Raises OperatorError."""
     if path.exists():
-        raise OperatorError("the file already exists", str(path), "choose another name")
+        raise OperatorError(
+            "the file already exists", str(path), "choose another name", code="file_exists"
+        )
     if not path.parent.is_dir():
-        raise OperatorError("there is no such directory", str(path.parent), "create it first")
+        raise OperatorError(
+            "there is no such directory", str(path.parent), "create it first", code="not_found"
+        )
     draft = path.with_name(f"{path.name}.part")
     with rights.private(), replacing(path, sync="content", draft=draft) as file:
         yield file
@@ -112,7 +116,9 @@ def stored_subtree(
                     exists = True
                     yield node
             if not exists:
-                raise OperatorError("there is no such znode", top, f"it is not in {files.path}")
+                raise OperatorError(
+                    "there is no such znode", top, f"it is not in {files.path}", code="no_node"
+                )
 
         yield tree.zxid, nodes()
 

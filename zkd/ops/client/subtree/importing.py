@@ -108,13 +108,15 @@ def copy(
     paths that an ACL hides."""
     if f"{top}/".startswith("/" if source == "/" else f"{source}/"):
         what = "the destination is inside the source subtree"
-        raise OperatorError(what, top, "choose another path")
+        raise OperatorError(what, top, "choose another path", code="destination_in_source")
     if client.exists(top) is not None:
         mend = f"choose another path, or delete it: zkd shell deleteall {top}"
-        raise OperatorError("the destination already exists", top, mend)
+        raise OperatorError("the destination already exists", top, mend, code="node_exists")
     stat = client.get(source)[1]
     if stat.numChildren and not recursive:
-        raise OperatorError("the znode has children", source, "use -R to copy the whole subtree")
+        raise OperatorError(
+            "the znode has children", source, "use -R to copy the whole subtree", code="not_empty"
+        )
     _require_parent(client, top)
     if mode == AUTO:
         first = CounterTally()
@@ -168,15 +170,15 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     tally = CounterTally()
     for number, znode in lines.read(source, name, last):
         parent = znode.path.rpartition("/")[0]
-        fault = ""
+        fault, code = "", "invalid_line"
         if znode.path in known:
-            fault = f"{printable(znode.path) or 'the root'} appears twice"
+            fault, code = f"{printable(znode.path) or 'the root'} appears twice", "duplicate_path"
         elif znode.path and parent not in known:
             fault = f"the parent of {printable(znode.path)} does not appear on an earlier line"
         elif znode.path and parent in childless:
             fault = f"the parent of {printable(znode.path)} is ephemeral and cannot have children"
         if fault:
-            raise OperatorError(fault, f"{name}, line {number}", "correct the line")
+            raise OperatorError(fault, f"{name}, line {number}", "correct the line", code=code)
         _require_size(znode, top, limit, f"{name}, line {number}")
         known.add(tally.note(znode).path)
         if znode.kind == lines.EPHEMERAL:
@@ -187,6 +189,7 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
             f"{last['left_out']} znodes are missing from the file",
             name,
             "export the subtree as a user who can read all of it, or omit --delete-others",
+            code="export_incomplete",
         )
     stated = last.get("counters", tally.by_names)
     wanted = tally.needed(
@@ -206,6 +209,7 @@ def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None
             f"this znode requires a request of {size} bytes, but the servers' limit is {limit}",
             where,
             "raise jute.maxbuffer on all servers, and pass the new value with --max-request",
+            code="too_large",
         )
 
 
@@ -215,4 +219,4 @@ def _require_parent(client: Client, path: str) -> None:
     if client.exists(parent) is None:
         where = client.full(parent)
         mend = f"create it first: zkd shell create {printable(where)}"
-        raise OperatorError("the parent does not exist", where, mend)
+        raise OperatorError("the parent does not exist", where, mend, code="no_node")

@@ -46,7 +46,9 @@ def parse(content: bytes, form: str, name: str) -> KeyValues:
             other, other_data, _ = values[path]
             if other_data or not other.endswith("/"):
                 what = f"this key and {other[:_SHOWN]!r} would be the same znode"
-                raise OperatorError(what, where, "remove or rename one of them")
+                raise OperatorError(
+                    what, where, "remove or rename one of them", code="duplicate_path"
+                )
         elif path in values:
             continue  # an empty directory and a key with the same name
         values[path] = (key, data, _is_leased(entry, where))
@@ -70,7 +72,9 @@ def _is_leased(entry: dict[str, Any], where: str) -> bool:
         return int(lease) != 0
     except (TypeError, ValueError, OverflowError):
         what = f"the lease {str(lease)[:_SHOWN]!r} is not a number"
-        raise OperatorError(what, where, "write 0 for a key without a lease") from None
+        raise OperatorError(
+            what, where, "write 0 for a key without a lease", code="invalid_value"
+        ) from None
 
 
 def _entries(content: bytes, form: str, name: str) -> list[Any]:
@@ -78,29 +82,39 @@ def _entries(content: bytes, form: str, name: str) -> list[Any]:
     try:
         document = json.loads(textfiles.text_of(content, "the file", name))
     except (ValueError, RecursionError) as error:
-        raise OperatorError(f"the file is not JSON: {error}", name, mend) from None
+        raise OperatorError(
+            f"the file is not JSON: {error}", name, mend, code="invalid_syntax"
+        ) from None
     if form == "etcd":
         is_answer = isinstance(document, dict) and document.keys() & {"header", "kvs"}
         if is_answer and document.get("more"):
-            raise OperatorError("the file is incomplete: etcd has more keys", name, "omit --limit")
+            raise OperatorError(
+                "the file is incomplete: etcd has more keys", name, "omit --limit", code="truncated"
+            )
         document = document.get("kvs", []) if is_answer else None
     if not isinstance(document, list):
-        raise OperatorError(f"the file is not in {form} format", name, mend)
+        raise OperatorError(f"the file is not in {form} format", name, mend, code="unknown_format")
     return document
 
 
 def _pair(entry: Any, form: str, where: str) -> tuple[str, bytes]:
     mend = f"specify the output of `{COMMANDS[form]}`, without --hex"
     if not isinstance(entry, dict) or not isinstance(entry.get("key"), str):
-        raise OperatorError('this is not an object with a "key"', where, mend)
+        raise OperatorError(
+            'this is not an object with a "key"', where, mend, code="unknown_format"
+        )
     try:
         data = base64.b64decode(entry.get("value") or "", validate=True)
         key = entry["key"]
         return base64.b64decode(key, validate=True).decode() if form == "etcd" else key, data
     except UnicodeDecodeError:
-        raise OperatorError("the key is not valid UTF-8", where, "remove or rename it") from None
+        raise OperatorError(
+            "the key is not valid UTF-8", where, "remove or rename it", code="wrong_encoding"
+        ) from None
     except (ValueError, TypeError):
-        raise OperatorError("the key or the value is not valid base64", where, mend) from None
+        raise OperatorError(
+            "the key or the value is not valid base64", where, mend, code="wrong_encoding"
+        ) from None
 
 
 def _path(key: str, where: str) -> str:
@@ -110,5 +124,5 @@ def _path(key: str, where: str) -> str:
         check_path(f"/{path}")
     except NotSent as error:
         what = f"this key is not a valid path: {str(error)[: 2 * _SHOWN]}"
-        raise OperatorError(what, where, "remove or rename it") from None
+        raise OperatorError(what, where, "remove or rename it", code="invalid_path") from None
     return path

@@ -120,12 +120,14 @@ def read(
             try:
                 yield number, _parsed(fields)
             except NotSent as error:
-                raise _fault(str(error), name, number) from None
+                raise _fault(str(error), name, number, error.code) from None
     if not begun:
         raise _empty(name)
     if not ended:
         mend = 'export the subtree again; the last line must be {"znodes": NUMBER}'
-        raise OperatorError("the file is truncated", f"{name}, after line {number}", mend)
+        raise OperatorError(
+            "the file is truncated", f"{name}, after line {number}", mend, code="truncated"
+        )
 
 
 def top_of(file: Iterable[bytes], name: str) -> str:
@@ -140,7 +142,10 @@ def top_of(file: Iterable[bytes], name: str) -> str:
 
 def _empty(name: str) -> OperatorError:
     return OperatorError(
-        "the file is empty", name, "specify a file written by `zkd subtree export`"
+        "the file is empty",
+        name,
+        "specify a file written by `zkd subtree export`",
+        code="truncated",
     )
 
 
@@ -152,14 +157,17 @@ def _objects(file: Iterable[bytes], name: str) -> Iterator[tuple[int, dict[str, 
         try:
             fields = json.loads(line.decode())
         except UnicodeDecodeError:
-            raise _fault("this line is not valid UTF-8", name, number) from None
+            raise _fault("this line is not valid UTF-8", name, number, "wrong_encoding") from None
         except (ValueError, RecursionError) as error:
             if number == 1 and line.strip() == b"[":
                 mend = "for a Consul export, specify --input-format consul"
-                raise OperatorError("the file is a JSON array", f"{name}, line 1", mend) from None
-            raise _fault(f"this line is not a JSON object: {error}", name, number) from None
+                raise OperatorError(
+                    "the file is a JSON array", f"{name}, line 1", mend, code="unknown_format"
+                ) from None
+            what = f"this line is not a JSON object: {error}"
+            raise _fault(what, name, number, "invalid_syntax") from None
         if not isinstance(fields, dict):
-            raise _fault("this line is not a JSON object", name, number)
+            raise _fault("this line is not a JSON object", name, number, "invalid_syntax")
         yield number, fields
 
 
@@ -171,10 +179,15 @@ def _check_first(fields: dict[str, Any], where: str) -> None:
             "specify a file written by `zkd subtree export`, or select its format with "
             "--input-format"
         )
-        raise OperatorError(what, where, mend)
+        raise OperatorError(what, where, mend, code="unknown_format")
     if version not in (VERSION, str(VERSION)):
         what = f"the file has format version {version!r}, but this zkd reads version {VERSION}"
-        raise OperatorError(what, where, "use the version of zkd that wrote it, or a later version")
+        raise OperatorError(
+            what,
+            where,
+            "use the version of zkd that wrote it, or a later version",
+            code="unknown_format",
+        )
 
 
 def _check_counters(counters: object, name: str, number: int) -> None:
@@ -185,14 +198,15 @@ def _check_counters(counters: object, name: str, number: int) -> None:
         raise _fault(what, name, number)
 
 
-def _fault(what: str, name: str, number: int) -> OperatorError:
-    return OperatorError(what, f"{name}, line {number}", "correct the line, or export again")
+def _fault(what: str, name: str, number: int, code: str = "") -> OperatorError:
+    mend = "correct the line, or export again"
+    return OperatorError(what, f"{name}, line {number}", mend, code=code or "invalid_line")
 
 
 def _parsed(fields: dict[str, Any]) -> SubtreeZnode:
     """The znode of a line. Raises NotSent with the cause."""
     if unknown := fields.keys() - {"path", "data", "data_base64", "acl", "kind", "ttl_ms"}:
-        raise NotSent(f"unknown field: {', '.join(sorted(unknown))}")
+        raise NotSent(f"unknown field: {', '.join(sorted(unknown))}", code="unknown_key")
     path, kind, ttl_ms = fields.get("path"), fields.get("kind", PERSISTENT), fields.get("ttl_ms", 0)
     if not isinstance(path, str):
         raise NotSent("the path is missing")
@@ -218,7 +232,7 @@ def _data(fields: dict[str, Any]) -> bytes | None:
     try:
         return data.encode() if "data" in fields else base64.b64decode(data, validate=True)
     except ValueError as error:
-        raise NotSent(f"the data cannot be read: {error}") from None
+        raise NotSent(f"the data cannot be read: {error}", code="wrong_encoding") from None
 
 
 def _acl(entries: Any) -> tuple[ACL, ...]:

@@ -64,16 +64,18 @@ def begin(
 ) -> Written:
     """Write a new ensemble. `settings_file`: its further settings. Raises OperatorError."""
     if PARTICIPANT not in roles.values():
-        raise OperatorError("a new ensemble requires the HOST of at least one voter")
+        raise OperatorError(
+            "a new ensemble requires the HOST of at least one voter", code="missing_key"
+        )
     ports = [choices.client_port, choices.metrics_port, choices.admin_port]
     ports += [choices.quorum_port, choices.election_port]
     if twice := next((port for port in ports if ports.count(port) > 1), None):
-        raise OperatorError(f"port {twice} is specified for two purposes")
+        raise OperatorError(f"port {twice} is specified for two purposes", code="duplicate_port")
     for key, value in choices.settings.items():
         if not (key + value).isprintable():
-            raise OperatorError("specify KEY=VALUE on one line", "--set")
+            raise OperatorError("specify KEY=VALUE on one line", "--set", code="invalid_syntax")
         if is_dynamic(key):
-            raise OperatorError(f"{key} is generated from the hosts", "--set")
+            raise OperatorError(f"{key} is generated from the hosts", "--set", code="reserved_key")
     ports_of = PeerAddress("", choices.quorum_port, choices.election_port)
     lines = _new_lines(Membership(), roles, ports_of)
     shared = names.is_loopback(next(iter(roles)))
@@ -90,7 +92,9 @@ def begin(
     if more is not None:
         if twice_set := [key for key in choices.settings if key in more.values]:
             mend = f"put the setting into {settings_file}"
-            raise OperatorError(f"--settings also determines {twice_set[0]}", "--set", mend)
+            raise OperatorError(
+                f"--settings also determines {twice_set[0]}", "--set", mend, code="conflicting_keys"
+            )
         template = applied(template, more.values)
     template = texts.with_lines(separation.for_users(template, users), lines)
     name = directory.resolve().name
@@ -214,10 +218,10 @@ def _with_users(
 def _path(option: str, path: str, *, several: bool) -> str:
     """Check the path of a member's directory. `several`: members share one machine."""
     if not Path(path).is_absolute() or not path.isprintable():
-        raise OperatorError(f"{path!r} is not an absolute path", option)
+        raise OperatorError(f"{path!r} is not an absolute path", option, code="relative_path")
     if several and "{id}" not in path and "{host}" not in path:
         what = "members on the same machine need separate directories: put {id} in the path"
-        raise OperatorError(what, option)
+        raise OperatorError(what, option, code="conflicting_keys")
     return str(Path(path))
 
 
@@ -227,7 +231,7 @@ def _members_in(template: str, source: Path) -> Membership:
     except ValueError as error:
         raise OperatorError(str(error), str(source)) from None
     if not members.voters():
-        raise OperatorError("there is no server line for a voter", str(source))
+        raise OperatorError("there is no server line for a voter", str(source), code="missing_key")
     return members
 
 
@@ -239,13 +243,20 @@ def _new_lines(
     if local := [host for host in hosts if names.is_loopback(host)]:
         if len(local) < len(hosts):
             what = "members on other machines cannot reach a loopback address"
-            raise OperatorError(what, local[0], "specify that machine's host name on the network")
+            raise OperatorError(
+                what,
+                local[0],
+                "specify that machine's host name on the network",
+                code="loopback_address",
+            )
         if "localhost" in local and len(local) > 1:
             what = "members on the same machine need separate addresses"
-            raise OperatorError(what, "localhost", "use 127.0.0.1 127.0.0.2 127.0.0.3")
+            raise OperatorError(
+                what, "localhost", "use 127.0.0.1 127.0.0.2 127.0.0.3", code="duplicate_address"
+            )
     first = max(before.servers, default=0) + 1
     if first + len(roles) - 1 > _ID_MAX:
-        raise OperatorError(f"a server ID can be at most {_ID_MAX}")
+        raise OperatorError(f"a server ID can be at most {_ID_MAX}", code="invalid_value")
     return [
         ServerLine(number, (replace(ports, host=host),), role)
         for number, (host, role) in enumerate(roles.items(), first)
@@ -261,7 +272,9 @@ def _warnings(
         text = files[f"{line.addresses[0].host}/{names.CONFIG}"].decode()
         config = files_in.checked(text, line.id, where)
         if config.secure_listen_port <= 0:
-            raise OperatorError("the profiles require a secureClientPort", where)
+            raise OperatorError(
+                "the profiles require a secureClientPort", where, code="missing_key"
+            )
         if names.OPERATOR not in (config.super_user, *config.super_users.values()):
             warnings.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
         is_shared = len(members.servers) > 1 and names.is_loopback(line.addresses[0].host)
@@ -332,19 +345,23 @@ def read(source: Path, template: str) -> Further:
     configuration directory."""
     entries, bad = properties.parse(files_in.read_text(source))
     if bad:
-        raise OperatorError(bad[0].what, f"{source}:{bad[0].line}")
+        raise OperatorError(bad[0].what, f"{source}:{bad[0].line}", code="invalid_syntax")
     config_dir = PurePosixPath(texts.values(template).get("session.key", "")).parent
     values: dict[str, str] = {}
     files: dict[str, bytes] = {}
     for entry in entries:
         key, value, where = entry.key, entry.value.strip(), f"{source}:{entry.line}"
         if not (key + value).isprintable() or re.search(r"[\s=:\\]", key):
-            raise OperatorError("specify KEY=VALUE on one line", where)
+            raise OperatorError("specify KEY=VALUE on one line", where, code="invalid_syntax")
         if is_dynamic(key) or key.lower() in _FIXED:
             mend = "remove the line; the hosts and the other options determine it"
-            raise OperatorError(f"{key} cannot be set in this file", where, mend)
+            raise OperatorError(
+                f"{key} cannot be set in this file", where, mend, code="reserved_key"
+            )
         if key in values:
-            raise OperatorError(f"{key} is set twice", where, "merge the two lines")
+            raise OperatorError(
+                f"{key} is set twice", where, "merge the two lines", code="duplicate_key"
+            )
         path = PurePosixPath(value)
         if path.parent in (PurePosixPath(SERVICE_CONFIGS), config_dir):
             files |= _named_file(source.parent / path.name, key, where)
@@ -359,14 +376,19 @@ def _named_file(path: Path, key: str, where: str) -> dict[str, bytes]:
             if not path.exists():
                 return {}  # the ensemble's own file
             what = f"each member already has another file named {path.name}"
-            raise OperatorError(what, where, f"rename {path}, and change {key}")
+            raise OperatorError(
+                what, where, f"rename {path}, and change {key}", code="reserved_name"
+            )
         if not path.is_file():
             mend = (
                 f"put the file there; for a file that the members already have, use a path "
                 f"outside {SERVICE_CONFIGS}"
             )
             raise OperatorError(
-                f"{key} names a file for the members, but {path} is missing", where, mend
+                f"{key} names a file for the members, but {path} is missing",
+                where,
+                mend,
+                code="not_found",
             )
         return {path.name: path.read_bytes()}
 

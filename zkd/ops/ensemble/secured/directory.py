@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.sasl import users
 from zkd.base.system.files import make_durable
 from zkd.config import Config, ConfigError, dynamic_files, properties
@@ -30,6 +30,7 @@ def is_new(directory: Path) -> bool:
         f"this directory is not empty, and contains no {names.TEMPLATE}",
         str(directory),
         "specify a new directory, or one written by `zkd ensemble create`",
+        code="file_exists",
     )
 
 
@@ -44,7 +45,10 @@ def read_secrets(directory: Path) -> Secrets:
     key = directory / names.CA_KEY
     if not key.exists():
         raise OperatorError(
-            "the CA key is missing", str(key), "restore it while you run this command"
+            "the CA key is missing",
+            str(key),
+            "restore it while you run this command",
+            code="not_found",
         )
     with reporting(directory):
         try:
@@ -77,7 +81,7 @@ def shared_files(directory: Path) -> Files:
         paths = sorted((directory / names.SHARED_FILES).glob("*"))
         if taken := [path for path in paths if path.name in names.OF_A_MEMBER]:
             what = "each member already has another file with this name"
-            raise OperatorError(what, str(taken[0]), "rename the file")
+            raise OperatorError(what, str(taken[0]), "rename the file", code="reserved_name")
         return {path.name: path.read_bytes() for path in paths}
 
 
@@ -93,10 +97,11 @@ def checked(text: str, my_id: int, where: str) -> Config:
             config = configuration.load(scratch / names.CONFIG, {"dataDir": name}, strict=True)
         except ConfigError as error:
             faults = "; ".join(error.lines()).replace(str(scratch / names.CONFIG), names.CONFIG)
-            raise OperatorError(f"server {my_id} would not start: {faults}", where) from None
+            what = f"server {my_id} would not start: {faults}"
+            raise OperatorError(what, where, code=error.code) from None
     for key in ("dataDir", "session.key"):
         if not Path(texts.values(text).get(key, "")).is_absolute():
-            raise OperatorError(f"{key} must be an absolute path", where)
+            raise OperatorError(f"{key} must be an absolute path", where, code="relative_path")
     return config
 
 
@@ -140,4 +145,6 @@ def reporting(where: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise OperatorError(error.strerror or str(error), str(error.filename or where)) from None
+        raise OperatorError(
+            error.strerror or str(error), str(error.filename or where), code=system_code(error)
+        ) from None

@@ -42,7 +42,9 @@ def pinned(path: Path) -> Iterator[Path]:
             elif info.st_uid not in (ROOT, os.geteuid()):
                 mend = "check its target; to accept the link, change its owner with chown -h"
                 where = str(place.resolve() / name)
-                raise OperatorError("this symbolic link is owned by another user", where, mend)
+                raise OperatorError(
+                    "this symbolic link is owned by another user", where, mend, code="wrong_owner"
+                )
             elif (links := links + 1) > _LINKS_MAX:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
             else:

@@ -143,7 +143,12 @@ def _refuse_unwritable(member: MemberFiles) -> None:
             parent for parent in (directory, *directory.parents) if os.access(parent, os.F_OK)
         )
         if not os.access(existing, os.W_OK | os.X_OK):
-            raise OperatorError("this user cannot write here", str(existing), "run this as root")
+            raise OperatorError(
+                "this user cannot write here",
+                str(existing),
+                "run this as root",
+                code="permission_denied",
+            )
 
 
 def _refuse_links(member: MemberFiles) -> None:
@@ -224,6 +229,7 @@ def _finish(
                 f"server {member.id} is not serving after {wait_s:g} s: {own.status.error}",
                 own.status.server,
                 _advice(member.host),
+                code="not_serving",
             )
         time.sleep(_LOOK_AGAIN_S)
     if member.id in configuration.load(member.config).membership.servers:
@@ -353,4 +359,6 @@ def start_process(
 def _run(command: str, mend: str = "") -> None:
     status, output = shell.run(command)
     if status != 0:
-        raise OperatorError(f"this command failed: {' '.join(output.split())}", command, mend)
+        raise OperatorError(
+            f"this command failed: {' '.join(output.split())}", command, mend, code="command_failed"
+        )

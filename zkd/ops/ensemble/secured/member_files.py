@@ -69,7 +69,9 @@ def read(source: Path) -> MemberFiles:
         files = {name: (source / name).read_bytes() for name in needed}
     number = read_text(source / names.MYID).strip()
     if not (number.isascii() and number.isdigit() and len(number) <= 3):
-        raise OperatorError("this is not a server ID", str(source / names.MYID))
+        raise OperatorError(
+            "this is not a server ID", str(source / names.MYID), code="invalid_myid"
+        )
     text = properties.decode(files[names.CONFIG])
     config = checked(text, int(number), str(source / names.CONFIG))
     _refuse_stale_password(source)
@@ -98,6 +100,7 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
             str(where),
             f"install it as its README says, with `{sys.executable} -m pip install`, and run this "
             "command again; nothing has been changed",
+            code="plugin_missing",
         )
     if not wanted:
         return
@@ -107,7 +110,9 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
     schemes = {provider.item.scheme for provider in plugins.providers} | {*JAVA_PROVIDERS.values()}
     if unknown := sorted(client_schemes(config) - schemes):
         mend = "list the schemes of the plugins in enforce.auth.schemes"
-        raise OperatorError(f"no plugin provides the scheme {unknown[0]}", str(where), mend)
+        raise OperatorError(
+            f"no plugin provides the scheme {unknown[0]}", str(where), mend, code="plugin_missing"
+        )
 
 
 def _refuse_stale_password(source: Path) -> None:
@@ -143,6 +148,7 @@ def _refuse_invalid(path: Path, data: bytes) -> None:
             str(path),
             "check the clocks of this machine and the workstation; if this machine's clock is "
             f"correct, {again}",
+            code=wrong[0].code,
         )
 
 
@@ -206,7 +212,7 @@ def _replace_settings(path: Path, data: bytes, group: int) -> Iterator[str]:
         if (present := texts.values(installed).get(key)) != texts.values(text).get(key):
             what = f"the new settings change {key}, so the server would not find its data"
             mend = f"keep {key}={present} in the new zoo.cfg" if present else f"remove {key}"
-            raise OperatorError(what, str(path), mend)
+            raise OperatorError(what, str(path), mend, code="data_would_move")
     yield from _replace(path, text.encode(), group)
     yield "a running server needs a restart for the new settings"
 

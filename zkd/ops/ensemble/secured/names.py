@@ -62,7 +62,9 @@ def host_name(text: str) -> str:
         return _dns_name(text)
     if address.is_unspecified or address.is_multicast or "%" in text:
         mend = "specify the address that the other members use to reach this member"
-        raise OperatorError("this is not the address of a single machine", repr(text), mend)
+        raise OperatorError(
+            "this is not the address of a single machine", repr(text), mend, code="invalid_address"
+        )
     return str(address)
 
 
@@ -75,10 +77,17 @@ def _dns_name(text: str) -> str:
             mend = "separate the hosts with spaces"
         elif re.search(r":\d+$", text):
             mend = "omit the port; set ports with --client-port and the other port options"
-        raise OperatorError("this is neither a host name nor an IP address", repr(text), mend)
+        raise OperatorError(
+            "this is neither a host name nor an IP address",
+            repr(text),
+            mend,
+            code="invalid_address",
+        )
     if name in _FILES:
         what = "a member's directory cannot have this name, because another file uses it"
-        raise OperatorError(what, repr(text), "specify the fully qualified host name")
+        raise OperatorError(
+            what, repr(text), "specify the fully qualified host name", code="reserved_name"
+        )
     return name
 
 
@@ -86,10 +95,15 @@ def user_name(text: str) -> str:
     """The name of an application's login. Raises OperatorError."""
     if not _USER.fullmatch(text):
         mend = "use at most 64 letters, digits, dots, hyphens and underscores"
-        raise OperatorError("this is not a valid user name", repr(text), mend)
+        raise OperatorError("this is not a valid user name", repr(text), mend, code="invalid_value")
     is_member = text.startswith(MEMBER_PREFIX)
     if reason := _MEMBERS_NAME if is_member else _RESERVED_USERS.get(text.lower()):
-        raise OperatorError(f"this user name is reserved: {reason}", text, "choose another name")
+        raise OperatorError(
+            f"this user name is reserved: {reason}",
+            text,
+            "choose another name",
+            code="reserved_name",
+        )
     return text
 
 
@@ -98,7 +112,12 @@ def refuse_duplicates(names: Iterable[str]) -> None:
     seen: set[str] = set()
     for name in names:
         if name in seen:
-            raise OperatorError("this name is specified twice", name, "specify each name only once")
+            raise OperatorError(
+                "this name is specified twice",
+                name,
+                "specify each name only once",
+                code="duplicate_name",
+            )
         seen.add(name)
 
 

@@ -34,7 +34,7 @@ def refuse_used(member: MemberFiles) -> None:
     """
     if what := _use_of(member.data_dir, member.log_dir):
         mend = "nothing was changed; --empty moves the data aside and starts the member empty"
-        raise OperatorError(what, str(member.data_dir), mend)
+        raise OperatorError(what, str(member.data_dir), mend, code="data_exists")
     present = texts.values(read_text(member.config)) if member.config.exists() else {}
     if "dataDir" in present:
         data_dir = Path(present["dataDir"])
@@ -43,6 +43,7 @@ def refuse_used(member: MemberFiles) -> None:
                 f"this is the configuration of a server with data in {data_dir}",
                 str(member.config),
                 "nothing was changed; --empty replaces that server and leaves its data in place",
+                code="data_exists",
             )
 
 

@@ -154,7 +154,8 @@ def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
 def _author(change: HistoryEntry, why_hidden: str | None) -> Json:
     shows_callers = why_hidden is None
     caller = change.caller if shows_callers else None
-    why = change.author_unknown if shows_callers or change.by_server else why_hidden
+    unknown = change.author_unknown.text if change.author_unknown else None
+    why = unknown if shows_callers or change.by_server else why_hidden
     return {
         "session": hexadecimal(change.session) if change.session and shows_callers else None,
         "user": caller.identity or None if caller else None,

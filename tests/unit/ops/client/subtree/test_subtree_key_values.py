@@ -7,7 +7,7 @@ from base64 import b64encode
 
 import pytest
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.ops.client.subtree.key_values import parse
 
 
@@ -37,20 +37,20 @@ def test_folders_of_consul(encoding: str, order: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "message"),
+    ("content", "code", "fact"),
     [
-        (etcd(b"a//b"), "key 'a//b': this key is not a valid path"),
-        (etcd(b"a/../b"), "not a valid path"),
-        (etcd(b"a\x00"), "not a valid path"),
-        (etcd(b"\xff"), "not valid UTF-8"),
-        (etcd(b"a", b"/a"), "would be the same znode"),
-        (etcd(b"a", value="?"), "not valid base64"),
-        (etcd(b"a")[:-3], "not JSON"),
-        (b'{"kvs": [], "more": true}', "etcd has more keys"),
-        (b'{"kvs": [3]}', 'not an object with a "key"'),
-        (b"[]", "is not in etcd format"),
+        (etcd(b"a//b"), "invalid_path", "'a//b'"),
+        (etcd(b"a/../b"), "invalid_path", "'a/../b'"),
+        (etcd(b"a\x00"), "invalid_path", r"'a\x00'"),
+        (etcd(b"\xff"), "wrong_encoding", "UTF-8"),
+        (etcd(b"a", b"/a"), "duplicate_path", "'/a'"),
+        (etcd(b"a", value="?"), "wrong_encoding", "base64"),
+        (etcd(b"a")[:-3], "invalid_syntax", "JSON"),
+        (b'{"kvs": [], "more": true}', "truncated", "--limit"),
+        (b'{"kvs": [3]}', "unknown_format", '"key"'),
+        (b"[]", "unknown_format", "etcdctl"),
     ],
 )
-def test_what_is_refused(content: bytes, message: str) -> None:
-    with pytest.raises(OperatorError, match=message):
+def test_what_is_refused(content: bytes, code: str, fact: str) -> None:
+    with raises(code, fact):
         parse(content, "etcd", "f")

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.jute.records import ACL, WORLD_ALL, Id
 from zkd.ops.client.subtree import lines
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
@@ -67,51 +67,49 @@ LINE = lines.line_of(SubtreeZnode("a", b"", OPEN))
 
 
 @pytest.mark.parametrize(
-    ("file", "what", "where"),
+    ("file", "code", "facts"),
     [
-        (b"", "empty", "file"),
-        (b"\n \n", "empty", "file"),
-        (written(TOP).rpartition(b'{"znodes')[0], "truncated", "after line 2"),
-        (written(TOP)[:-5], "not a JSON object", "line 3"),
-        (written(TOP).replace(b'"znodes": 1', b'"znodes": 2'), "announces 2", "line 3"),
-        (written(TOP) + written(TOP), "more data after the last line", "line 4"),
-        (written(TOP).decode().encode("utf-16")[:-1], "not UTF-16", ""),
-        (written(TOP).replace(b"top", b"t\xf6p"), "not valid UTF-8", "line 2"),
-        (LINE.encode(), "is not a subtree header", "line 1"),
-        (b"[1]\n", "not a JSON object", "line 1"),
-        (b'{"zkd_subtree": 99}\n', "format version 99", "line 1"),
+        (b"", "truncated", ["zkd subtree export"]),
+        (b"\n \n", "truncated", ["zkd subtree export"]),
+        (written(TOP).rpartition(b'{"znodes')[0], "truncated", ["line 2", '"znodes"']),
+        (written(TOP)[:-5], "invalid_syntax", ["line 3"]),
+        (written(TOP).replace(b'"znodes": 1', b'"znodes": 2'), "invalid_line", ["line 3", 2, 1]),
+        (written(TOP) + written(TOP), "invalid_line", ["line 4"]),
+        (written(TOP).decode().encode("utf-16")[:-1], "wrong_encoding", ["UTF-16"]),
+        (written(TOP).replace(b"top", b"t\xf6p"), "wrong_encoding", ["line 2", "UTF-8"]),
+        (LINE.encode(), "unknown_format", ["line 1", "--input-format"]),
+        (b"[1]\n", "invalid_syntax", ["line 1"]),
+        (b'{"zkd_subtree": 99}\n', "unknown_format", ["line 1", 99]),
     ],
 )
-def test_files_that_are_not_whole(file: bytes, what: str, where: str) -> None:
-    with pytest.raises(OperatorError) as caught:
+def test_files_that_are_not_whole(file: bytes, code: str, facts: list[object]) -> None:
+    with raises(code, *facts) as caught:
         read(file)
-    assert what in caught.value.what
-    assert where in caught.value.where
+    assert caught.value.where.startswith("file")
 
 
 @pytest.mark.parametrize(
-    ("change", "what"),
+    ("change", "code", "fact"),
     [
-        ({"path": 3}, "the path is missing"),
-        ({"path": "/a"}, "empty node name"),
-        ({"path": "a/../b"}, "relative paths"),
-        ({"data": 3}, "not a string"),
-        ({"data_base64": "AA=="}, "either data or data_base64"),
-        ({"data": "\ud800"}, "cannot be read"),
-        ({"acl": []}, "the acl is missing"),
-        ({"acl": ["world"]}, "scheme:id:permissions"),
-        ({"acl": ["world:anyone:x"]}, "cdrwa"),
-        ({"kind": "sequence"}, "not a valid kind"),
-        ({"kind": "ttl"}, "ttl_ms"),
-        ({"ttl_ms": 5}, "ttl_ms"),
-        ({"colour": "red"}, "unknown field: colour"),
+        ({"path": 3}, "invalid_line", "path"),
+        ({"path": "/a"}, "invalid_path", '"//a"'),
+        ({"path": "a/../b"}, "invalid_path", '"/a/../b"'),
+        ({"data": 3}, "invalid_line", "data"),
+        ({"data_base64": "AA=="}, "invalid_line", "data_base64"),
+        ({"data": "\ud800"}, "wrong_encoding", "data"),
+        ({"acl": []}, "invalid_line", "world:anyone:cdrwa"),
+        ({"acl": ["world"]}, "invalid_line", "scheme:id:permissions"),
+        ({"acl": ["world:anyone:x"]}, "invalid_line", "'world:anyone:x'"),
+        ({"kind": "sequence"}, "invalid_line", "'sequence'"),
+        ({"kind": "ttl"}, "invalid_line", "ttl_ms"),
+        ({"ttl_ms": 5}, "invalid_line", "ttl_ms"),
+        ({"colour": "red"}, "unknown_key", "colour"),
     ],
 )
-def test_lines_that_are_no_znodes(change: dict[str, object], what: str) -> None:
+def test_lines_that_are_no_znodes(change: dict[str, object], code: str, fact: str) -> None:
     line = json.dumps(json.loads(LINE) | change).encode() + b"\n"
-    with pytest.raises(OperatorError) as caught:
+    with raises(code, fact) as caught:
         read(written().partition(b"\n")[0] + b"\n" + line)
-    assert what in caught.value.what
     assert caught.value.where == "file, line 2"
 
 
