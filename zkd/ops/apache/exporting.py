@@ -229,7 +229,10 @@ def _write(
 
 
 def _publish(folders: list[Path], my_id: int | None) -> None:
-    """Rename the directory of the log first: Apache ZooKeeper refuses a log without a snapshot."""
+    """Write myid, and rename each finished directory to `version-2`. A failure undoes these steps.
+
+    The log's directory is renamed first, because Apache ZooKeeper refuses a log without a snapshot.
+    """
     data_dir = folders[-1]
     with ExitStack() as undo:
         if my_id is not None:
@@ -303,7 +306,8 @@ def _not_a_folder(what: str, target: Path) -> OperatorError:
 
 
 def require_directories(target: Path, target_log: Path | None) -> None:
-    """Raises OperatorError for arguments that were meant for `zkd subtree export`."""
+    """Raise OperatorError if the arguments look like those of `zkd subtree export`, and not like
+    data directories."""
     if target_log is not None and not target_log.is_dir():
         if target_log.is_file() or target_log.suffix in (".json", ".jsonl"):
             mend = (

@@ -71,7 +71,8 @@ class ApacheFolders:
         return log_files(self.log_dir, -2)
 
     def epochs(self) -> tuple[int, int]:
-        """The accepted and the current epoch; 0 without the file. Raises OperatorError."""
+        """Return the accepted and the current epoch. A missing epoch file counts as 0. Raises
+        OperatorError."""
         accepted, current = (
             read_number(self.snapshot_dir / name, EPOCH_MAX) or 0 for name in EPOCH_FILES
         )
@@ -82,7 +83,7 @@ class ApacheFolders:
         return read_number(outer(self.snapshot_dir) / MYID, ID_MAX)
 
     def file_states(self) -> FileStates:
-        """Values that differ after any write to a snapshot or a log file."""
+        """Return the size and the modification time of each snapshot and log file."""
         states: FileStates = {}
         for path in (*self.snapshots(), *self.logs()):
             with contextlib.suppress(FileNotFoundError):
@@ -91,14 +92,16 @@ class ApacheFolders:
         return states
 
     def require_unchanged(self, before: FileStates) -> None:
-        """Raises OperatorError if a file was written, created or removed since `before`."""
+        """Raise OperatorError if a snapshot or log file was written, created or removed since
+        `file_states` returned `before`."""
         changed = before.items() ^ self.file_states().items()
         if changed:
             what = "this file changed while it was being read: Apache ZooKeeper is still running"
             raise OperatorError(what, str(min(changed)[0]), STOP_IT, code="server_running")
 
     def require_no_writer(self) -> None:
-        """Raises OperatorError if a process that this user can see has a log file open to write."""
+        """Raise OperatorError if a process has a log file open for writing. Only the processes that
+        this user can inspect are found."""
         logs = {path.name: path for path in self.logs()}
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # it has ended, or belongs to another user

@@ -103,7 +103,8 @@ def server_for(source: ApacheFolders, target: Target) -> Config:
 
 
 def _require_apart(source: ApacheFolders, *targets: Path) -> None:
-    """Raises OperatorError if a target lies in the source, or has data of Apache ZooKeeper."""
+    """Raise OperatorError if a target directory lies within the source, or has data of Apache
+    ZooKeeper."""
     sources = [outer(folder).resolve() for folder in (source.snapshot_dir, source.log_dir)]
     for target in targets:
         if any(map(target.resolve().is_relative_to, sources)) or any((target / FOLDER).glob("*")):

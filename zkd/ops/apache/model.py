@@ -88,7 +88,7 @@ class ApacheModel:
     """
 
     def __init__(self, scratch: Path) -> None:
-        """`scratch`: the name for a new file, which the caller removes."""
+        """Create an empty model in the new file `scratch`. The caller removes that file."""
         self._db = apsw.Connection(str(scratch))
         self._db.execute(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -32768;"

@@ -48,7 +48,7 @@ class SourceState:
 
 
 def counted(items: Iterable[Item], what: str, total: int, progress: Progress) -> Iterator[Item]:
-    """The same items, with reports of progress. `total` is 0 if it is not known."""
+    """Yield `items`, and report their number to `progress`. `total` is 0 if it is not known."""
     done = 0
     for done, item in enumerate(items, 1):
         if not done % PROGRESS_EVERY:

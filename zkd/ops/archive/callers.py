@@ -34,7 +34,8 @@ class Caller(NamedTuple):
 
     @classmethod
     def of(cls, fields: Any) -> Caller:
-        """The caller in a list of JSON. Raises one of BAD_JSON for another value."""
+        """Return the caller that a JSON list describes. Raises one of BAD_JSON for any other
+        value."""
         session, first, last, address, identity, server = fields
         return cls(int(session), int(first), int(last), str(address), str(identity), int(server))
 
@@ -100,7 +101,8 @@ def certain_callers(callers: Iterable[Caller], zxid: int) -> list[Caller]:
 
 
 def journal_lines(callers: Iterable[Caller]) -> bytes:
-    """Callers as lines of the journal. Each begins a new line, also behind one that was cut."""
+    """Encode callers as lines of the journal. The line break precedes each caller, so that an
+    incomplete line before it does no harm."""
     return b"".join(b"\n" + json.dumps(caller).encode() for caller in callers)
 
 

@@ -86,8 +86,9 @@ class ArchiveHistory:
         return point.ensemble
 
     def given_up(self, point: Point) -> list[EnsembleIdentity]:
-        """Return the identities that a restore to `point` ends besides `identity_at`: all that
-        restores and recoveries connect with it. They are passed to `EnsembleIdentity.renewed`."""
+        """Return the archive's identities that a restore to `point` ends, besides `identity_at`.
+        These are the identities that may be related to it by restores and recoveries. They are
+        passed to `EnsembleIdentity.renewed`."""
         own = self.identity_at(point)
         ensembles = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
         return [
@@ -137,8 +138,9 @@ class ArchiveHistory:
             yield from (change for change in entries if earliest <= change.time_ms <= latest)
 
     def _segments(self, after: int, upto: int, earliest: float, latest: float) -> Iterator[Segment]:
-        """The transactions of all timelines that may lie between two zxids and two times. One that
-        several timelines have comes once, with the callers that all of them know."""
+        """Yield the segments of all timelines that may lie between two zxids and two times. A
+        transaction that is in several timelines is yielded once, with the callers of all of
+        them."""
         done: list[tuple[Timeline, ZxidSpan]] = []
         spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
         if all(related(timeline.ensemble, spans[0][0].ensemble) for timeline, _ in spans):
@@ -196,7 +198,8 @@ class ArchiveHistory:
         return self._last(chosen)
 
     def _last(self, timelines: Sequence[Timeline]) -> Point:
-        """The end of the last timeline. The end of another timeline is never the answer."""
+        """Return the end of the latest timeline. If that end cannot be restored, raise
+        OperatorError instead of returning an older state."""
         last, doubtful = lineage.last_of(timelines)
         if doubtful:
             which = "; ".join(map(timeline_text, dict.fromkeys([*last[-1:], *doubtful])))
@@ -305,7 +308,8 @@ def _point(timeline: Timeline, zxid: int) -> Point | None:
 
 
 def _may_differ(point: Point, other: Timeline, zxid: int) -> bool:
-    """Whether the zxid that led to a point may mean another state in another timeline."""
+    """Whether `zxid`, which has led to `point`, may denote a different tree in the timeline
+    `other`."""
     own = point.timeline
     if other is own or zxid == 0:
         return False
@@ -326,7 +330,7 @@ def _may_differ(point: Point, other: Timeline, zxid: int) -> bool:
 
 
 def _is_lost(timeline: Timeline, zxid: int) -> bool:
-    """Whether it is unknown if a timeline had a transaction with this zxid."""
+    """Whether `zxid` lies outside the timeline's spans, so that its transaction is unknown."""
     return not any(span.first < zxid <= span.last for span in timeline.spans())
 
 
@@ -374,7 +378,8 @@ def span_text(span: ZxidSpan) -> str:
 
 
 def with_archive(renewal: Renewal, store: Store) -> Renewal:
-    """Return a renewal that also knows the zxids and identities in a store. OperatorError."""
+    """Return `renewal` with the highest zxid and the ensemble identities of an archive added.
+    Raises OperatorError."""
     history = ArchiveHistory(timelines(store), store.where)
     return replace(
         renewal,

@@ -157,8 +157,10 @@ def last_of(timelines: Sequence[Timeline]) -> tuple[list[Timeline], list[Timelin
 
 
 def _branches_off(later: Timeline, earlier: Timeline) -> bool:
-    """For two timelines of release 0.2, whose restores used zxids again: whether one begins within
-    or behind the other, and then has transactions of its own. The times must not speak against it.
+    """Whether `later` was restored from `earlier` by release 0.2, whose restores reused zxids.
+
+    Then `later` begins within or after `earlier`, has transactions of its own, and has no time
+    before the end of `earlier`.
     """
     if not all(map(_is_of_old_release, (later, earlier))) or later is earlier:
         return False
@@ -182,8 +184,8 @@ def _is_of_old_release(timeline: Timeline) -> bool:
 
 
 def share_a_znode(past: TreeReader, present: RowSource, log: LogReader | None = None) -> bool:
-    """Whether two trees have a znode that one transaction has created in both. A transaction in the
-    `log` of the present tree counts too: it may not be in the tree's file yet."""
+    """Whether two trees have a znode that the same transaction has created. The present tree's
+    `log` is searched too, because the znode may not be in the tree file yet."""
     for parent, name, _, stat, _ in islice(subtree(past, ROOT), COMPARED_NODES):
         if (birth := _birth(stat)) == (0, 0):
             continue

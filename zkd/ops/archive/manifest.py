@@ -31,11 +31,13 @@ class ServerOrigin:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The timeline has every transaction up to `zxid`, and there was no later one until `time_ms`
-    (ms since 1970). Both are 0 where that is not known.
+    """The description of a timeline: its server, how far it is complete, and its relatives.
 
-    `follows`, `peers` and `rivals` name other timelines of the archive. They record what the
-    writer knew and identities do not say (lineage.py)."""
+    The timeline has every transaction up to `zxid`, and there was no later one until `time_ms` (ms
+    since 1970). Both are 0 if that is not known. `follows`, `peers` and `rivals` name other
+    timelines of the archive. They record what the writer knew and identities do not say
+    (lineage.py).
+    """
 
     origin: ServerOrigin
     zxid: int = 0
@@ -83,7 +85,7 @@ class Manifest:
 
 
 def require_format(version: object, where: str) -> None:
-    """Raises OperatorError unless this version of zkd reads files of that format."""
+    """Raise OperatorError unless this version of zkd reads the archive format `version`."""
     if version != FORMAT:
         what = (
             f"this file uses archive format {version!r}, but this version of zkd reads format "

@@ -16,7 +16,8 @@ from zkd.config.omission import Omission
 from zkd.storage.treefile import schema, sums
 
 SETTING_NAME: Final = "history.omit"
-"""In dataDir: one path on each line, for commands that are not given the server's CONFIG."""
+"""The file in dataDir that lists the omitted paths, one on each line. Commands that are not given
+the server's CONFIG read it."""
 _NODES: Final = "SELECT parent, name, data, stat, acl, data_sum, stat_sum, acl_sum FROM node"
 _PUT_DATA: Final = "UPDATE node SET data = ?, data_sum = ? WHERE parent = ? AND name = ?"
 

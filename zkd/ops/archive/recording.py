@@ -56,8 +56,9 @@ def recorded(timeline: ServerTimeline) -> int:
 
 
 def begin(timeline: ServerTimeline, origin: ServerOrigin, first: int | None = None) -> Manifest:
-    """Make the directory and the manifest, unless they exist and name the server's present
-    identity. `first`: for a manifest that has none. Raises OperatorError, OSError."""
+    """Create the history's directory, and bring the timeline's manifest up to date with the
+    server's identity. `first` is stored only if the manifest has no `first` yet. Raises
+    OperatorError and OSError."""
     make_folder(timeline.store.path)
     stored = timeline.described
     manifest = stored or Manifest(origin, follows=_other_names(timeline))

@@ -81,11 +81,12 @@ def write_tree_at(
     partial: bool = False,
     flush_bytes: int = FLUSH_BYTES,
 ) -> Path:
-    """Write the tree at `zxid` into a directory, as a snapshot of zkd; its path.
+    """Write the tree at `zxid` into `folder` as a zkd snapshot, and return the file's path.
 
-    With `below` only that subtree is right in the file, and digests are not compared. A
-    history that has omitted values is refused, unless the tree may be `partial`: it then has
-    placeholders, and no server may get the file. Raises OperatorError, and leaves no file then."""
+    With `below`, only that subtree is correct in the file, and digests are not compared. A history
+    with omitted values is refused unless `partial` is set. A partial tree has placeholders, so no
+    server may get the file. Raises OperatorError, and leaves no file then.
+    """
     path = folder / f"snapshot.{zxid:x}.zkd"
     lacks_values = False
 
@@ -135,8 +136,8 @@ def write_tree_at(
 
 
 def _damage_behind(error: BaseException, tree: Path) -> str | None:
-    """The damage that explains the error of a replay; None if there is none. The types of the rows
-    are examined only now, because that reads the whole tree."""
+    """Describe the damage that explains the error of a replay, or return None if there is none. The
+    types of the rows are examined only after an error, because that reads the whole tree."""
     if isinstance(error, apsw.Error | Malformed | UnicodeDecodeError):
         return str(error)
     if isinstance(error, Exception) and not isinstance(error, OperatorError | OSError):
@@ -188,8 +189,8 @@ def _replay(
     settings: TreeSettings,
     flush_bytes: int = FLUSH_BYTES,
 ) -> bool:
-    """Apply transactions to the tree in a file, which is then that of `zxid`. False if its digest
-    differs from the last one that a transaction carries."""
+    """Apply transactions to the tree file at `path`, which then has the tree at `zxid`. Return
+    False if the tree's digest differs from the last digest that a transaction carries."""
     agrees = True
     with closing(TreeWriter(path, StorageSettings(tree=settings))) as tree:
         digest = tree.digest

@@ -16,7 +16,8 @@ PERIODS: Final = 7
 """The number of small snapshots that are taken in the retained time, and in the room."""
 REPLAY_TXNS: Final = 1_000_000
 REPLAY_TXNS_A_NODE: Final = 20
-"""A snapshot is taken after the larger of these numbers of transactions: that bounds a replay."""
+"""A snapshot is due after REPLAY_TXNS transactions, or after this many for each znode if that is
+more. This bounds the length of a replay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +110,8 @@ def _expired(
 
 
 def _place(file: SnapshotFile | SegmentFile) -> tuple[int, int]:
-    """The order within a timeline: a snapshot stands behind the segments that it includes."""
+    """Return a file's sort key within its timeline. A snapshot sorts after the segments whose
+    transactions it includes."""
     return (file.zxid, 1) if isinstance(file, SnapshotFile) else (file.last, 0)
 
 

@@ -123,8 +123,8 @@ class Segment(Sequence[bytes]):
         return Segment(before, content, lengths, self.callers, is_filtered=self.is_filtered)
 
     def in_order_of_time(self) -> Segment:
-        """The transactions before the first one whose time goes back. If each file ends there, the
-        names of the files show where a clock was set back."""
+        """Return the segment up to the first transaction whose time goes back. If each file ends
+        there, the names of the files show where a clock was set back."""
         count = count_in_order(self.content, list(self.lengths))
         if count == len(self):
             return self
@@ -138,7 +138,7 @@ class Segment(Sequence[bytes]):
         return {session for (session,) in set(headers)}
 
     def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
-        """The transactions in which one of the needles begins, in their order."""
+        """Yield, in order, the transactions in which one of the byte strings `needles` begins."""
         indexes: set[int] = set()
         for needle in needles:
             if not needle:

@@ -33,9 +33,12 @@ class TimeMark:
 
 @dataclass(frozen=True, slots=True)
 class TimedState:
-    """The tree at `zxid`, which by its own timeline lasted from `since_ms` until `until_ms`, the
-    time of the next transaction if known. `place` is `zxid`, or the floor of restored data that
-    have no transaction of their own yet."""
+    """A state of the tree, and the time for which it lasted according to its own timeline.
+
+    The tree at `zxid` lasted from `since_ms` until `until_ms`, which is the time of the next
+    transaction if that is known. `place` is `zxid`, or the floor of restored data that has no
+    transaction of its own yet.
+    """
 
     timeline: Timeline
     zxid: int
@@ -112,11 +115,12 @@ def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) 
 
 
 def _marks(timeline: Timeline, state: TimedState) -> Iterator[tuple[int, TimeMark, bool]]:
-    """What a timeline knows of times, each with its place among the zxids, and whether it is exact.
-    The others say only that the zxid had been reached: a member may have been behind or stopped.
+    """Yield each time that a timeline knows as (place among the zxids, mark, whether it is exact).
 
-    Only the segments around the state are read. In the others the times do not go back, or an
-    earlier release has written them."""
+    An inexact mark says only that the zxid had been reached, because a member may have been behind
+    or stopped. Only the segments around `state` are read. In the other segments the times do not go
+    back, unless an earlier release has written them.
+    """
     for run in timeline.runs():
         if run.first <= state.place < run.last or run.first < state.zxid <= run.last:
             for segment in timeline.segments(run.first, run.last):

@@ -32,7 +32,8 @@ class Relation(Enum):
     PEER = auto()
     """The timeline of another member or of a predecessor, judging by its data."""
     UNDECIDED = auto()
-    """It has the server's data, but is ahead, so the transactions cannot be compared yet."""
+    """A timeline with the server's data that is ahead of the server, so that their transactions
+    cannot be compared yet."""
     SUCCESSOR = auto()
     """The timeline of a server that was restored from this data."""
     RIVAL = auto()
@@ -123,8 +124,11 @@ def _relation(
     is_new: bool,
     is_suspect: bool,
 ) -> Relation:
-    """`old`: the server's manifest so far. `is_new`: its timeline has no files yet. `is_suspect`:
-    the server has left the other timeline, or has seen it differ."""
+    """Return the relation of the timeline `other` to the server.
+
+    `old` is the server's manifest so far. `is_new` means that the server's timeline has no files
+    yet. `is_suspect` means that the server has left `other`, or has seen it differ.
+    """
     own, its = server.ensemble, other.ensemble
     is_related = related(own, its)
     if is_related is False:
@@ -169,10 +173,13 @@ def _another_ensemble(server: ServerTimeline, other: Timeline, catalog: Catalog)
 def _names(
     server: ServerTimeline, catalog: Catalog, stored: Sequence[Timeline], take_over: bool
 ) -> tuple[tuple[str, ...], str]:
-    """The timelines of the server's log that it cannot continue, and the name of the one to write.
+    """Return the names of the server's timelines that it cannot continue, and the name of the
+    timeline to write.
 
-    That is the server's own name, unless its directories are a copy or were put back to an earlier
-    state, for example with a virtual machine. Then zxids are used again, and a name is derived."""
+    The latter is normally the server's own name. If its directories are a copy or were reset to an
+    earlier state, for example with a virtual machine, zxids are used again. A new name is then
+    derived.
+    """
     known = catalog.timeline_names() | catalog.own
     used, unused = [], server.name
     while unused in known:
@@ -202,11 +209,13 @@ def _names(
 def _taker(
     server: ServerTimeline, timeline: Timeline, later: Sequence[Timeline], catalog: Catalog
 ) -> Timeline | None:
-    """The timeline whose take-over locks the server out. `later`: all that follow its `timeline`.
+    """Return the timeline whose take-over locks the server out, or None. `later` are all timelines
+    that follow the server's `timeline`.
 
-    A take-over rejects a timeline, and a copy may have written that timeline under the name of a
-    member. So a server is let in if it has the history of the present writers, unless it has the
-    rejected transactions too. A take-over that was taken over in turn rejects nothing."""
+    A take-over rejects a timeline, but a copy may have written that timeline under the name of a
+    member. A server is therefore admitted if it has the history of the present writers, unless it
+    also has the rejected transactions. A take-over that was itself taken over rejects nothing.
+    """
     takers = [other for other in later if lineage.has_taken_over(other, timeline)]
     if not takers:
         return None
@@ -224,7 +233,8 @@ def _taker(
 
 
 def _is_fellow(server: ServerTimeline, other: Timeline) -> bool:
-    """Whether a timeline has the server's history. The ID decides if the files do not."""
+    """Whether the timeline `other` has the same history as the server. If their transactions cannot
+    be compared, the ensemble ID decides."""
     agrees = lineage.agree(server, other)
     return lineage.is_same(server.ensemble, other.ensemble) if agrees is None else agrees
 

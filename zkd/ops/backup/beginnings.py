@@ -65,9 +65,12 @@ def first_base(source: Timeline, horizon_ms: float) -> SnapshotFile | None:
 
 
 def begins_late(source: Timeline, first: SnapshotFile, catalog: Catalog) -> bool:
-    """Whether the destination lacks transactions between the server's earlier timelines and the
-    `first` snapshot of a source. Those that a snapshot from the leader has skipped count, unless
-    another member has sent them. Nothing precedes restored data, which begins below its floor."""
+    """Whether the destination lacks transactions between the server's earlier timelines and
+    `first`, the first snapshot of `source`.
+
+    Transactions that a snapshot from the leader has skipped count as lacking, unless another member
+    has sent them. Restored data, which begins below its floor, lacks no earlier transactions.
+    """
     others = [catalog.described(name) for name in catalog.timeline_names() - {first.timeline}]
     ends = [
         piece.last

@@ -104,13 +104,14 @@ class Catalog(Store):
         return {name[:8] for name in self._names}
 
     def timeline(self, name: str) -> Timeline:
-        """A timeline without its manifest, so that its spans need no file to be read."""
+        """Return a timeline without its manifest, so that its spans follow from file names
+        alone."""
         return Timeline(
             self, name, (file_name for file_name in self._names if not file_name.endswith(".json"))
         )
 
     def described(self, name: str) -> Timeline:
-        """A timeline with its manifest as it was read or written last."""
+        """Return a timeline with the manifest that the catalog has last read or written."""
         timeline = self.timeline(name)
         timeline.described = self.manifests.get(name)
         return timeline

@@ -131,7 +131,7 @@ def configured_store(config: Config) -> Store:
 
 
 def require_absolute(folder: Path) -> None:
-    """OperatorError unless the value of backup.to is an absolute path."""
+    """Raise OperatorError unless the value of backup.to is an absolute path."""
     if not folder.is_absolute():
         mend = (
             "specify the absolute path of a directory; for S3, ssh and other remote storage, use "

@@ -47,8 +47,11 @@ class BackupJob:
         return listed
 
     def prepare_writing(self, *, create: bool) -> None:
-        """Require backup.put of a destination of commands. With `create`, make a directory for the
-        server's user, unless it has had backups before. Raises OperatorError."""
+        """Check that files can be sent to the destination. Raises OperatorError.
+
+        A destination of commands needs backup.put. With `create`, a missing directory is created
+        for the server's user, unless the server has sent backups there before.
+        """
         store, data_dir = self.destination.store, self.config.data_dir
         if isinstance(store, CommandStore):
             store.require_put()
@@ -71,8 +74,11 @@ def job_of(
     *,
     is_named: bool,
 ) -> BackupJob:
-    """Apply a directory `to`, or `commands` by their keys, and further `settings` to the server
-    of `file` and `directories`. `is_named`: it is not the default server. Raises OperatorError."""
+    """Return the job for the server that `file` and `directories` configure.
+
+    The directory `to`, the `commands` (by their keys) and `settings` override that configuration.
+    `is_named` is false for the default server. Raises OperatorError.
+    """
     configured = configuration.load(file, directories)
     overrides = {**directories, **settings}
     if to is not None or commands["backup.put"] not in (None, "", configured.backup_put):

@@ -18,7 +18,8 @@ class Merger:
         """Level and segment, the oldest first."""
 
     def add(self, segment: Segment) -> Segment | None:
-        """Take a segment that was stored. Returns one that covers it and earlier ones, if due."""
+        """Note a segment that was stored. If a merge is due, return the segment that covers it and
+        earlier ones."""
         stack = self._stack
         last = stack[-1][1] if stack else None
         if last is not None and (last.last != segment.after or last.last_ms > segment.first_ms):

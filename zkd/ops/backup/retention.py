@@ -14,8 +14,8 @@ from zkd.storage.snapshots import retention
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Every moment from `horizon_ms` (since 1970) on stays. The other fields count the hours, days
-    and weeks whose last snapshot stays."""
+    """What a backup keeps: every moment since `horizon_ms` (ms since 1970), and the last snapshot
+    of each of the last `hourly` hours, `daily` days and `weekly` weeks."""
 
     horizon_ms: float
     hourly: int

@@ -75,7 +75,8 @@ class Rounds:
             raise shown from error.__cause__
 
     def round(self, *, last: bool) -> Round:
-        """Do one round, within `locked`."""
+        """Send one round of the backup, and record its status. The caller must be within
+        `locked`."""
         if self.start_over:
             self.job.destination.state.forget()
             self.start_over = False
@@ -141,7 +142,10 @@ class Follower:
         """The last error; empty after a good round, and None before the first round."""
 
     def run(self) -> None:
-        """Raises OperatorError if another backup runs at the start, or the last round fails."""
+        """Repeat rounds until SIGTERM, and retry after errors.
+
+        Raises OperatorError if another backup is running at the start, or if the last round fails.
+        """
         signal.signal(signal.SIGTERM, self._stop)
         while True:
             try:
@@ -161,7 +165,8 @@ class Follower:
         self._sleep(self._pause_s)
 
     def _repeat(self) -> bool:
-        """Return True after the last round, False if the lock's file has gone with the dataDir."""
+        """Repeat rounds while holding the lock. Return True after the last round, and False if the
+        lock's file has been removed with the dataDir."""
         warned, snapshot_error = 0, None
         while self._rounds.job.destination.state.scratch.is_dir():
             last = self._stopping

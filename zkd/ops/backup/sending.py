@@ -110,7 +110,7 @@ class Sender:
         self._catalog: Catalog | None = None
         self._place: Place | None = None
         self._data = ("", EnsembleIdentity())
-        """The name of the server's timeline and its identity when it got the place."""
+        """The name and the ensemble identity of the server's timeline when `_place` was decided."""
         self._merger = Merger()
         self._background = BackgroundSnapshot()
         self._is_continuous = False
@@ -238,8 +238,8 @@ class Sender:
     # -- the timeline --------------------------------------------------------------------------
 
     def _admitted(self, server: ServerTimeline, catalog: Catalog, take_over: bool) -> Place:
-        """The server's place, with its manifest written. It is decided again after each listing,
-        and when the server has other data."""
+        """Return the server's place at the destination, and write its manifest. The place is
+        decided again after each listing, and when the server's data has been replaced."""
         place, data = self._place, (server.name, server.ensemble)
         if (
             place
@@ -261,7 +261,10 @@ class Sender:
     def _require_ensemble_of_sent_files(
         self, ensemble: EnsembleIdentity, catalog: Catalog, take_over: bool
     ) -> None:
-        """Without manifests to read, the server's own record shows that it has other data now."""
+        """Raise OperatorError if the server has sent another ensemble's data to this destination.
+
+        The check uses the server's own record, for a destination whose manifests cannot be read.
+        """
         folder = self._destination.state.folder
         sent = identity.read_or_empty(folder)
         if lineage_of(sent) and not related(sent, ensemble) and not take_over:
@@ -385,7 +388,8 @@ class Sender:
         return base and send_base(source, base, stored, scratch, settings)
 
     def _flush_past(self, damage: LogDamage, stored: Timeline) -> None:
-        """Have storage flush. Raises OperatorError if a snapshot would still add nothing."""
+        """Ask storage to flush the tree file past damage in the log. Raises OperatorError if a
+        snapshot would still add nothing to the backup."""
         self._flush()
         with self._tree() as tree:
             if tree.zxid < damage.upto and _reaches(stored, tree.zxid):
@@ -464,8 +468,8 @@ class Sender:
         last: bool,
         first: int | None,
     ) -> None:
-        """`first`: the zxid from which the timeline ought to be restorable, if that is not simply
-        its first snapshot."""
+        """Write the timeline's manifest if it is due. `first` is the zxid from which the timeline
+        should be restorable, or None for its first snapshot."""
         zxid, written = self._manifest
         every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
         if last or time.monotonic() - written >= every_s:

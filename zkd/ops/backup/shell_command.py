@@ -23,7 +23,8 @@ NAME: Final = "{name}"
 _ERROR_BYTES: Final = 600
 """How much of the end of a command's standard error a message shows."""
 _KEPT_BYTES: Final = 16 * _ERROR_BYTES
-"""More is kept than is shown, so that a secret at the cut is still recognised."""
+"""How much of a command's output is kept. This is more than a message shows, so that a secret at
+the cut is still recognized."""
 
 
 @dataclass(frozen=True, slots=True)

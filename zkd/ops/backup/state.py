@@ -47,7 +47,7 @@ class BackupState:
         self.name = name
         self.folder = data_dir / FOLDER / name
         self.scratch = self.folder / "scratch"
-        """For temporary files; it is emptied when the lock is taken."""
+        """The directory for temporary files. It is emptied when the lock is taken."""
         self._outbox = self.folder / "outbox"
         self._sent = self.folder / "sent"
         self._timelines = self.folder / "timelines"
@@ -152,7 +152,7 @@ class BackupState:
         self._write(self._sent, (f"{name} {size}\n".encode() for name, size in sizes.items()))
 
     def spool(self, name: str, chunks: Iterable[bytes]) -> Path:
-        """Write a whole file into the outbox, durably; its path."""
+        """Write a whole file durably into the outbox, and return its path."""
         self._write(self._outbox / name, chunks)
         return self._outbox / name
 

@@ -31,11 +31,12 @@ CONFIGURED: Final = "configured.txt"
 
 @dataclass(frozen=True, slots=True)
 class BackupStatus:
-    """The attempts of one kind. Times are Unix times in seconds.
+    """The outcome of a server's backups, or of its verifications. Times are Unix times in seconds.
 
-    `first_s`: of the first attempt. `good_s`: of the last good one, which took `seconds`; None
-    without one. `error`: why the last attempt failed; empty if it was good. `shortfall_s` and
-    `ambiguous`: the values of their metrics after the last good backup.
+    `first_s` is the time of the first attempt. `good_s` is the time of the last successful attempt,
+    which took `seconds`; both are None without one. `error` says why the last attempt failed, and
+    is empty after a success. `shortfall_s` and `ambiguous` are the values of their metrics after
+    the last successful backup.
     """
 
     first_s: float

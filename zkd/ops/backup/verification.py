@@ -132,8 +132,9 @@ def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, 
 
 
 def _newest(job: BackupJob) -> Timeline:
-    """The last timeline, of this server if it has one there. Of several that cannot be ordered it
-    is the one that was written last: the backup itself warns of those."""
+    """Return the latest timeline, preferring this server's own timelines. Among timelines that
+    cannot be ordered, return the one that was written last; `zkd backup` warns of such
+    timelines."""
     written = [timeline for timeline in job.timelines() if timeline.pieces()]
     own = job.destination.state.timelines()
     last, doubtful = last_of([timeline for timeline in written if timeline.name in own] or written)
@@ -175,8 +176,11 @@ def _read(timeline: Timeline, file: SegmentFile | SnapshotFile) -> None:
 
 
 def _missing(timeline: Timeline) -> Iterator[OperatorError]:
-    """A backup begins each span with a snapshot, and writes the manifest last. So transactions
-    without a snapshot, or fewer than the manifest names, mean that files were lost."""
+    """Yield an error for each file that a timeline has lost.
+
+    A backup begins each span with a snapshot, and writes the manifest last. So a file is lost if
+    transactions have no snapshot, or if there are fewer than the manifest names.
+    """
     place, name = timeline.store.place, timeline.name
     before = None
     for span in timeline.spans():

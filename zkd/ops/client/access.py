@@ -41,7 +41,8 @@ SESSION_S: Final = 10.0
 PASSWORD: Final = "ZKD_PASSWORD"
 """The environment variable with the password of --auth."""
 _WITHOUT_TOKEN: Final = ("auth", "digest", "ensemble", "ip", "ldap", "sasl", "world", "x509")
-"""In any other scheme, an empty credential is read as a password is."""
+"""The schemes that take no token. In any other scheme, an empty credential is read like a
+password."""
 _PORT_WITHIN_S: Final = 1.0
 Login = tuple[str, str]
 
@@ -68,7 +69,8 @@ class Access:
     tls: Tls | None = None
 
     def within(self, timeout_s: float) -> Self:
-        """A copy that waits at most this long. It shares what was read and typed so far."""
+        """Return a copy whose timeout is at most `timeout_s`. The copy shares the files that were
+        read and the passwords that were typed so far."""
         shorter = replace(self, timeout_s=min(self.timeout_s, timeout_s))
         vars(shorter).update(vars(self) | {"timeout_s": shorter.timeout_s})
         return shorter
@@ -265,7 +267,8 @@ class Access:
 
 @contextmanager
 def session(hosts: str, access: Access, timeout_s: float = SESSION_S) -> Iterator[Client]:
-    """A connected client; its session ends with the context. OperatorError without a connection."""
+    """Yield a connected client, whose session ends with the context. Raises OperatorError if no
+    server can be reached."""
     from zkd.ops.client.server_status import wait_for
 
     client = access.client(hosts, timeout_s)
@@ -304,7 +307,8 @@ def longest_request(access: Access) -> int:
 
 
 def credential_of(text: str, password_file: Path | None, warn: Warn = unheard) -> Login:
-    """Scheme and credential of --auth, with the password from where it is."""
+    """Return the scheme and the credential of an --auth value. A missing password or token comes
+    from `password_file`, the environment or a prompt."""
     scheme, colon, credential = text.partition(":")
     if not colon:
         raise OperatorError(

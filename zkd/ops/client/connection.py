@@ -79,7 +79,7 @@ class SessionLink:
         self.trouble = ""
         self.session_id = self.last_zxid = 0
         self.settled = threading.Event()
-        """Set while there is a connection, and after a login has failed."""
+        """An event that is set while there is a connection, and after a login has failed."""
         self._password = login.NO_PASSWORD
         self._xid = 0
         self._queue: deque[tuple[WireRequest, Answer]] = deque()
@@ -189,7 +189,8 @@ class SessionLink:
         return True
 
     def _greet(self, link: socket.socket) -> ConnectResponse:
-        """Resume the session or open one. A timeout of 0 in the response means: expired."""
+        """Resume the session or open a new one. A timeout of 0 in the response means that the
+        session has expired."""
         timeout_ms = int(min(self._timeout_s * 1000, login.TIMEOUT_MAX_MS))
         session = (self.session_id, self._password, self.last_zxid)
         reply = self._exchange(link, login.greeting(timeout_ms, *session, self._read_only))

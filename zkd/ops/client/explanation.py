@@ -227,7 +227,8 @@ class _Inquiry:
     def _candidates(
         self, entries: Sequence[Entry], perm: int
     ) -> Iterator[tuple[Entry, Identity, Literal[True] | str]]:
-        """The pairs that grant one of the permissions, with True, or with the reason for doubt."""
+        """Yield each ACL entry and identity that may grant one of the permissions. The third item
+        is True for a certain match, and otherwise the reason for doubt."""
         lacks_admin = self.is_own and any(map(_is_masked, entries))
         for entry in entries:
             if not entry[0] & perm:

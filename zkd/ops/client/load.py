@@ -53,7 +53,7 @@ CLOSE_S = 1.0
 """How long a server may take to close the connection of a session that has ended."""
 _STAT_BYTES = 68
 _HEAD = struct.Struct(">iiqi")
-"""Length of the frame, then the reply's header."""
+"""The beginning of a reply: the frame's length, the xid, the zxid and the error code."""
 _STAT = struct.Struct(">qqqqiiiqiiq")
 _PERSISTENT, _ANY_VERSION = int_(0), int_(-1)
 _OPEN_ACL = vector(entry.encode() for entry in WORLD_ALL)
@@ -61,7 +61,8 @@ _OPEN_ACL = vector(entry.encode() for entry in WORLD_ALL)
 
 @dataclass(frozen=True, slots=True)
 class BenchPlan:
-    """What to do. Times in seconds, `size` in bytes, `reads` the share of reads in `mixed`."""
+    """The settings of one run of `zkd bench`. Times are in seconds and `size` is in bytes. `reads`
+    is the share of reads in the workload `mixed`."""
 
     host: str
     port: int

@@ -59,7 +59,7 @@ _OWN_CERTIFICATE = {
 """The meaning of the server's TLS alerts. OpenSSL sends the same ones for a revocation list."""
 _SEE_LOG = "see the server's log"
 _OR_REVOKED = f"or a CA of this client's certificate is revoked; {_SEE_LOG}"
-"""The server sends no alert in this case."""
+"""A further cause of a closed TLS connection. The server sends no alert for a revoked CA."""
 _NO_TLS = "WRONG_VERSION_NUMBER"
 _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
@@ -234,13 +234,14 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
 
 
 def _held(srvr: str) -> dict[str, Any]:
-    """The last transaction on the disk of a member of zkd that does not serve."""
+    """Return the last logged zxid and its epoch from `srvr`. Only a zkd member that does not serve
+    reports them."""
     match = _HELD.search(srvr)
     return {"logged_zxid": match[1], "logged_epoch": int(match[2])} if match else {}
 
 
 def _by_isro(status: ServerStatus, isro: str) -> None:
-    """`srvr` is not allowed: what `isro` says of the server, if that word is."""
+    """Record what the answer to `isro` says of a server that does not allow `srvr`."""
     if isro == "null":
         status.fail("not_serving", "the server is not currently serving clients")
     elif isro == "ro":

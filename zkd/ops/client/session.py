@@ -85,7 +85,8 @@ class ZkError(Exception):
 
 
 class NotLoggedIn(ZkError):
-    """NOAUTH for whoAmI, which no ACL guards: the session's credentials have granted nothing."""
+    """The session's credentials have granted no identity. The server shows this by answering
+    whoAmI, which no ACL guards, with NOAUTH."""
 
 
 class ignoring(AbstractContextManager[None]):
@@ -384,8 +385,8 @@ class Client:
     def delete_many(
         self, paths: Sequence[str], batch: int, progress: Callable[[int], None] = lambda done: None
     ) -> bool:
-        """Delete in this order, `batch` znodes a transaction; False if a transaction has failed.
-        `progress` gets the number of deleted znodes."""
+        """Delete znodes in the given order, `batch` in each transaction. Return False if a
+        transaction has failed. `progress` gets the number of deleted znodes."""
         done, batch = True, self._fitting(paths, batch)
         batches = (paths[i : i + batch] for i in range(0, len(paths), batch) if done)
         multis = (rq.multi(rq.delete(self.full(path), -1) for path in some) for some in batches)
@@ -437,7 +438,8 @@ class Client:
         self._tell("SyncConnected", event.type, path, zxid)
 
     def _tell(self, state: str, kind: int, path: str | None, zxid: int, wait: bool = False) -> None:
-        """Pass an event to the listener; with `wait`, return after the listener has."""
+        """Pass an event to the listener. With `wait`, return only after the listener has handled
+        it."""
         event = WatchedEvent(state, _EVENT_NAMES.get(kind, str(kind)), path, zxid)
         with suppress(RuntimeError):  # the client is closed
             delivery = self._events.submit(self._listener, event)

@@ -67,8 +67,8 @@ class Target(Access):
 
     @property
     def stored(self) -> Path | None:
-        """SERVER if it names neither a CONFIG nor a data directory, but for example a backup, a
-        snapshot or a log."""
+        """The path in SERVER if it is neither a CONFIG nor a data directory, but for example a
+        backup, a snapshot or a log; otherwise None."""
         path = self.path if self.given is not None else None
         if path is None or not os.access(path, os.R_OK):
             return None
@@ -165,7 +165,8 @@ class Target(Access):
         return self.files_with({})
 
     def files_with(self, settings: Mapping[str, str]) -> Config:
-        """`files`, with settings that override the configuration, as in --set."""
+        """Return `files` with `settings` applied, which override the configuration as --set
+        does."""
         file, directories = (
             self.source if self.is_named or "dataDir" not in settings else (None, {})
         )
@@ -173,8 +174,8 @@ class Target(Access):
 
     @property
     def source(self) -> tuple[Path | None, Mapping[str, str]]:
-        """The CONFIG of `files`, if it has one, and the directories that override it. For a command
-        that also has to work if the configuration cannot be loaded."""
+        """The server's CONFIG, if it has one, and the directories that override the CONFIG. Unlike
+        `files`, this also works if the configuration cannot be loaded."""
         file, directories = self.source_if_any
         if self._profile.servers and not (file or directories or _has_data_here()):
             if self._sockets_in_profile():
@@ -189,7 +190,7 @@ class Target(Access):
 
     @cached_property
     def source_if_any(self) -> tuple[Path | None, Mapping[str, str]]:
-        """`source` for a command that also works on a machine without a server."""
+        """Like `source`, but without an error on a machine that has no server."""
         if not self.is_named:
             return self._default_source()
         path, directories = self.path, {}

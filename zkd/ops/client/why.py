@@ -74,7 +74,7 @@ def explain(
 
 
 def _own_identities(client: Client, registry: AuthRegistry) -> list[Identity]:
-    """whoAmI, with the hashes of the session's own digest logins."""
+    """Return the session's identities from whoAmI, with the hashes of its own digest logins."""
     reported = client.who_am_i()
     if not registry.knows("digest"):
         return reported

@@ -34,7 +34,8 @@ class ConfigFile:
 
 
 def source_of(environ: Mapping[str, str]) -> ConfigFile:
-    """Which configuration the variables mean. Nothing is written. Raises OperatorError."""
+    """Return the configuration file that the variables select: a mounted file, or the path of a
+    generated one. Nothing is written. Raises OperatorError."""
     file = Path(variables.value_of(environ, "ZOO_CONF_DIR") or "/conf") / NAME
     if file.is_dir():
         mend = (
@@ -84,7 +85,7 @@ def prepare(environ: Mapping[str, str], hostname: str | None) -> ConfigFile:
 
 
 def text_of(settings: Sequence[GivenKey]) -> str:
-    """A zoo.cfg: two lines of comment, then two lines for each setting, its origin and itself."""
+    """Return the text of a generated zoo.cfg. A comment before each setting names its origin."""
     lines = (
         f"# {setting.where}\n{setting.name}={_escaped(setting.text)}\n" for setting in settings
     )
@@ -118,8 +119,8 @@ def _generated_before(file: Path) -> str:
 
 
 def _with_reconfiguration(text: str, file: Path) -> str:
-    """`text` with the members that `reconfig` has written into the file of the last start. The
-    server would take the older members of the variables for an edit."""
+    """Return `text` with the members that `reconfig` has written into the file of the last start.
+    Otherwise the server would take the variables' older members for an operator's edit."""
     last = configuration.examine(file).config
     if last is None or last.dynamic_config_file is None or last.my_id is None:
         return text
@@ -189,7 +190,8 @@ _REQUESTS = {
     "AUTH|SASL|JAAS|KERBEROS|LOGIN|PASSWORD|SUPER": _ASK_LOGINS,
     "SERVERS|SERVER.[0-9]|PEERS|ENSEMBLE|GROUPS|WEIGHTS|DYNAMIC.?CONFIG|ID_FILE": _ASK_MEMBERS,
 }
-"""The words of a request, and how zkd is asked for the same."""
+"""For each feature, the words in the names of variables that ask for it, and the remedy that says
+how to configure it in zkd."""
 
 _DETAIL = re.compile(
     r"ZOO_(TLS_(?!.*ENABLE)\w+|(CLIENT|SERVER|QUORUM_[A-Z]+)_(USER|PASSWORD)S?(_FILE)?)"
@@ -236,7 +238,11 @@ def refuse_requests(environ: Mapping[str, str], settings: Mapping[str, str]) -> 
 
 
 def _is_fulfilled(words: str, name: str, text: str, settings: Mapping[str, str]) -> bool:
-    """Whether the server has members or needs none, or a key of that kind has the same value."""
+    """Whether `settings` already provide what the variable `name` asks for.
+
+    A request for members is fulfilled if the server has members or needs none. Any other request is
+    fulfilled if a key of the same feature has the variable's value.
+    """
     if _REQUESTS[words] is _ASK_MEMBERS:
         is_alone = name.endswith("SERVERS") and _ONE_SERVER.fullmatch(text) is not None
         return is_alone or any(is_dynamic(key) or key == "dynamicConfigFile" for key in settings)

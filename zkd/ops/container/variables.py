@@ -138,7 +138,8 @@ def flags(environ: Mapping[str, str], names: Iterable[str] = FLAGS) -> Iterator[
 
 
 def flags_in(words: Iterable[tuple[str, str]]) -> Iterator[GivenKey]:
-    """See `flags`. Each word comes with the name of its variable."""
+    """Yield the settings in Java options, as `flags` describes them. `words` has each option with
+    the name of its variable."""
     by_name = [GivenKey(m[1], m[2], where) for word, where in words if (m := _FLAG.fullmatch(word))]
     has_jaas = any(flag.name == JAAS_FILE for flag in by_name)
     for flag in by_name:
@@ -283,6 +284,7 @@ def read_flags(variable: str) -> dict[str, str]:
 
 
 def _unquoted(name: str) -> list[str]:
-    """The JVM splits its own variables by their quotes, and knows no escapes."""
+    """Split one of the JVM's own variables into words as the JVM does: by quotes, without
+    escapes."""
     words = re.findall(r"""(?:"[^"]*"|'[^']*'|\S)+""", os.environ.get(name, ""))
     return [re.sub(r"""(["'])(.*?)\1""", r"\2", word) for word in words]

@@ -55,7 +55,8 @@ LINES_MAX: Final = 10_000
 KEY_FILE_BYTES: Final = 1 << 20
 LIBRARIES: Final = ("apsw", "pyzmq", "uvloop", "tornado", "cryptography", "kazoo", "zlib-ng")
 _FAULTS: Final = (OSError, OperatorError, ZMQError, LookupError, ValueError)
-"""The last two are for answers of a server that runs another release."""
+"""The errors that make a part missing. LookupError and ValueError come from the answers of a server
+that runs another release."""
 README: Final = """\
 A zkd support bundle, written by `zkd doctor bundle`.
 
@@ -177,7 +178,8 @@ def _learn_key_files(redactor: Redactor, config: Config) -> None:
 
 
 def _environment() -> dict[str, Any]:
-    """Versions and machine. The variables of the environment are left out: they hold secrets."""
+    """Return the versions and the load of this machine. Environment variables are left out, because
+    they may hold secrets."""
     facts: dict[str, Any] = {"time": stamp(time.time()), **dict(environment(wait_s=2))}
     facts |= {"compiled": installation.plain() is None, "cpus": os.cpu_count()}
     facts["load"] = os.getloadavg()

@@ -139,7 +139,8 @@ def wrong_plugin_files(server: Config) -> Iterator[Exposure]:
 # -- the reports of all members about themselves ---------------------------------------------------
 
 WITHIN_S: Final = 3.0
-"""A member waits up to a second for each of its own processes."""
+"""How long the members have for their reports. Each member waits up to a second for each of its own
+processes."""
 _OF_SERVICE: Final = frozenset(("no_leader", "not_serving", "writes_wait", "disk_full"))
 """The problems that the client port states as the reason why a server takes no writes."""
 

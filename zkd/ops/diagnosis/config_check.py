@@ -133,7 +133,8 @@ def strictness_findings(config: Config) -> Iterator[Finding]:
 
 
 def _lists(tls_set: Set) -> Iterator[Finding]:
-    """Java downloads revocation lists from the addresses in the certificates."""
+    """Yield the findings about revocation lists. Java downloads these lists from the addresses in
+    the certificates, but zkd needs them as files."""
     from zkd.config.tls import authority, coverage
 
     for fault in coverage.Coverage(tls_set).findings(authority.now()):
@@ -144,7 +145,8 @@ def _lists(tls_set: Set) -> Iterator[Finding]:
 
 
 def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
-    """Apache ZooKeeper 3.9 before 3.9.6 compares no host names between servers by default."""
+    """Yield the findings about the host names in this member's certificate. Apache ZooKeeper 3.9
+    before 3.9.6 compares no host names between servers by default."""
     from zkd.config.tls import examine, stores  # cryptography is slow to import
 
     store = stores.key_store(tls_set.settings, tls_set.prefix)
@@ -162,7 +164,8 @@ def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
 
 
 def _anchors(tls_set: Set) -> Iterator[Finding]:
-    """Java ignores the dates of a trusted certificate, and accepts RSA 1024 and SHA-1."""
+    """Yield the findings about weak or expired CAs in the trust store. Java ignores the dates of a
+    trusted certificate, and accepts RSA 1024 and SHA-1."""
     from zkd.config.tls import authority, examine
 
     path, key = tls_set.settings.trust_store_location, f"{tls_set.prefix}trustStore.location"

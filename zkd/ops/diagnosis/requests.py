@@ -31,12 +31,13 @@ CLOCKS_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class RequestRow:
-    """One request. `together`: requests that came with it, and were answered with it in `ms`.
+    """One row of `zkd requests`.
 
-    `op` is the label of the operation, `operation` its name.
-    `ms` is 0 where only the log has the request. `zxid` and `result` are empty for a read, and for
-    a write that the log no longer has. `operations` are the parts of a multi, the znodes that the
-    end of a session deletes, or the one operation of another write; `path` is the path of one.
+    `op` is the label of the operation, and `operation` is its name. `together` counts the requests
+    that arrived together and were answered in `ms`, which is 0 if only the log has the request.
+    `zxid` and `result` are empty for a read, and for a write that the log no longer has.
+    `operations` are the parts of a multi, the znodes that the end of a session deletes, or the one
+    operation of another write. `path` is the path of one of these operations.
     """
 
     time: str

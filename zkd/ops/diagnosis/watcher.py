@@ -28,7 +28,7 @@ LIST_EVERY_S: Final = 60.0
 
 
 class Polled(ABC):
-    """Something that a thread asks the members for, so that a dead member delays nothing."""
+    """Information about the members that a thread fetches, so that a dead member delays nothing."""
 
     def __init__(self, every_s: float) -> None:
         self._every_s = every_s

@@ -78,7 +78,9 @@ class DiffCounts:
 
 
 Difference = tuple[str, str | None, dict[str, tuple[str, str]]]
-"""The path; "a" or "b" if the znode is only there, else None and what differs, in A and in B."""
+"""A znode that differs between the trees A and B, as (path, side, fields). The side is "a" or "b"
+if only that tree has the znode, and otherwise None. The fields map each differing field to its
+values in A and in B."""
 
 
 def differences(

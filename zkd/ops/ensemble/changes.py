@@ -35,8 +35,12 @@ class Grouping:
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """`joining` also has the new lines of members that stay. `successor`: a server on another host
-    that shall get the number of the one that leaves, and its place in groups."""
+    """A change of an ensemble's membership.
+
+    `joining` has the lines of new members, and the changed lines of members that stay. `successor`
+    is a server on another host that will get the ID of the leaving member, with its group and
+    weight.
+    """
 
     before: Membership
     after: Membership
@@ -56,7 +60,8 @@ class MembershipChange:
 
 
 def _needs_all_lines(before: Membership, joining: Iterable[ServerLine]) -> bool:
-    """`reconfig` takes single lines only without groups, and only with a port without TLS."""
+    """Whether `reconfig` must get the whole membership. It accepts single lines only in an ensemble
+    without groups, and only if they have a client port without TLS."""
     return bool(before.groups or before.weights) or any(line.client is None for line in joining)
 
 
@@ -80,8 +85,11 @@ def _lines(membership: Membership) -> str:
 
 
 def read_line(text: str, client_port: int | None, sid: int | None = None) -> ServerLine:
-    """`4=host:port:port[:role][;port]`, also with `server.` before it; the number may be missing if
-    `sid` is given. Without a client port it gets `client_port`, the others' port without TLS."""
+    """Parse a server line of the command line: `[server.]N=host:port:port[:role][;port]`.
+
+    N may be missing if `sid` is given. A line without a client port gets `client_port`, which is
+    the other members' port without TLS.
+    """
     head, equals, value = text.partition("=")
     if not equals:
         if sid is None:
@@ -103,7 +111,7 @@ def read_line(text: str, client_port: int | None, sid: int | None = None) -> Ser
 
 
 def with_client_port(line: ServerLine, port: int | None) -> ServerLine:
-    """The line, with this port without TLS if it names no client port."""
+    """Return `line` with `port` as its client port without TLS, unless it names a client port."""
     if port is None or line.serves_clients:
         return line
     return replace(line, client=Endpoint("0.0.0.0", port))
@@ -131,7 +139,8 @@ def remove(before: Membership, sids: Sequence[int]) -> MembershipChange:
 
 
 def substitute(before: Membership, sid: int, line: ServerLine, place: Grouping) -> MembershipChange:
-    """Another server in the place of a member or, with the number of this one, its new ports."""
+    """Return the change by which the server of `line` replaces member `sid`. If `line` has the same
+    ID, the change gives that member new ports."""
     old = _known(before, sid)
     if moves(before, sid, line):
         raise OperatorError(
@@ -164,10 +173,12 @@ def moves(before: Membership, sid: int, line: ServerLine) -> bool:
 
 
 def vacate(before: Membership, sid: int, line: ServerLine, place: Grouping) -> MembershipChange:
-    """A member that is lost leaves, so that a server on another host can get its number.
+    """Return the change that removes a lost member, so that a server on another host can get its
+    ID.
 
-    Before that the new one could not start: it would take over the old line from the others. And
-    while it is empty it must not be counted as the one that has acknowledged transactions.
+    The new server cannot start earlier, because it would take over the old line from the other
+    members. While it is empty, it must also not count as the member that has acknowledged
+    transactions.
     """
     left = remove(before, [sid])
     place = _place_of(before, sid, place)
@@ -253,7 +264,8 @@ def _check_ports(line: ServerLine) -> None:
 def _with_groups(
     before: Membership, joining: Iterable[ServerLine], leaving: Collection[int], place: Grouping
 ) -> Membership:
-    """The lines with groups in which all voters are, and nobody else."""
+    """Return the new membership of an ensemble with groups. The groups contain all voters, and no
+    other server."""
     servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}
     groups = {gid: list(ids) for gid, ids in before.groups.items()}
     weights = dict(before.weights)
@@ -281,9 +293,11 @@ def _with_groups(
 def refusals(
     change: MembershipChange, running: AbstractSet[int], unasked: AbstractSet[int] = frozenset()
 ) -> Iterator[Reason]:
-    """Why a change would lose the quorum, each reason a sentence with the way out. `running`: the
-    servers, new ones too, that serve and are up to date. `unasked`: the members whose client
-    address is unknown."""
+    """Yield the reasons why a change would lose the quorum, each with its remedy.
+
+    `running` are the servers, including new ones, that serve and are up to date. `unasked` are the
+    members whose client address is unknown.
+    """
     before, after = verifier_of(change.before), verifier_of(change.after)
     gone, left = before.voters - after.voters, before.voters & after.voters
     if len(gone) > 1 and not before.contains_quorum(left):
@@ -344,11 +358,12 @@ _CLIENT_KEYS = ("clientport", "clientportaddress", "secureclientport", "securecl
 
 
 def for_new_server(text: str, membership: Membership, line: ServerLine) -> str:
-    """The text of a member's zoo.cfg with the lines of all members and that of the new server.
+    """Return a new server's first zoo.cfg: a member's `text` with the lines of all members and of
+    the new server.
 
-    It is an observer there: it finds the leader however many voters there are, gets all data, and
-    waits for its role. Its client port is there twice, as its line is its own only once it has its
-    number.
+    The new server is an observer there, so it finds the leader however many voters there are,
+    receives all data, and waits for its role. Its client port is also set by a key, because its
+    line applies only after it has its server ID.
     """
     listed = as_listed(line, membership)
     secure = line.secure_client or listed.secure_client or _secure_port(text, line)

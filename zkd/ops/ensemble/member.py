@@ -16,10 +16,11 @@ _RELEASE = re.compile(r"[\d.]*\d")
 
 @dataclass(slots=True)
 class MemberInfo:
-    """`line` is None for a server that belongs to no ensemble.
+    """One server of a survey: its server line, its status, and its distance from the leader.
 
-    `epoch` is that of the leader that it follows, `lag` the number of transactions that the leader
-    had applied a moment before, and the member had not. Both are None if they are not known.
+    `line` is None for a server that belongs to no ensemble. `epoch` is the epoch of the leader that
+    the member follows. `lag` is the number of transactions that the leader had applied a moment
+    before, and the member had not. Both are None if they are not known.
     """
 
     line: ServerLine | None
@@ -39,7 +40,7 @@ class MemberInfo:
 
     @property
     def host(self) -> str:
-        """The machine: where the other members connect to."""
+        """The host to which the other members connect."""
         if self.line is not None:
             return self.line.addresses[0].host
         return self.status.server.rpartition(":")[0].strip("[]")
@@ -50,7 +51,8 @@ class MemberInfo:
 
     @property
     def mode(self) -> str:
-        """leader, follower, observer and so on; empty if it serves nobody."""
+        """The member's mode, such as leader, follower or observer; empty if it serves no
+        clients."""
         return str(self.status.facts.get("mode", "")) if self.status.serving else ""
 
     @property
@@ -60,7 +62,7 @@ class MemberInfo:
 
     @property
     def zxid(self) -> int | None:
-        """The last transaction that it has applied."""
+        """The zxid of the last transaction that the member has applied."""
         text = self.status.facts.get("zxid")
         return int(text, 16) if text else None
 

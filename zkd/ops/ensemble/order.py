@@ -25,7 +25,7 @@ def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
 
 
 def hindrances(ensemble: Survey) -> Iterator[Reason]:
-    """Why no member may be stopped now, each reason a sentence that names the server."""
+    """Yield the reasons why no member may be stopped now. Each reason names its server."""
     if len(ensemble.leaders) > 1:
         names = " and ".join(leader.name for leader in ensemble.leaders)
         yield Reason("several_leaders", f"{names} are leaders at the same time")

@@ -31,7 +31,8 @@ from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.reasons import Reason
 
 Make = Callable[[Membership, int | None], MembershipChange]
-"""The change of a configuration; the number is the members' client port without TLS, if any."""
+"""A function that computes a change from the present membership and the members' client port
+without TLS, if they have one."""
 
 SERVE_WITHIN_S = 30.0
 """How long a change waits for the members to take their new roles."""
@@ -137,7 +138,8 @@ def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) 
 
 
 def carry_out(plan: ChangePlan, access: Access) -> int:
-    """Change the members; the version of the new configuration. Raises OperatorError."""
+    """Send the `reconfig` request, and return the version of the new configuration. Raises
+    OperatorError."""
 
     hosts = ",".join(
         member.status.server for member in plan.ensemble.members if member.status.usable
@@ -159,8 +161,8 @@ def carry_out(plan: ChangePlan, access: Access) -> int:
 
 
 def _version_now(plan: ChangePlan, access: Access) -> int | None:
-    """The version if the change was made although its answer was lost: a leader that leaves its
-    place closes its connections."""
+    """Return the new configuration's version if the change was made although its reply was lost;
+    otherwise None. A leader that gives up its role closes its connections."""
     end = time.monotonic() + access.timeout_s
     wanted = plan.change.after.text().rpartition("\n")[0]
     while time.monotonic() < end:

@@ -79,8 +79,8 @@ class Losses:
 def refusals(
     old: Membership, sid: int, running: Collection[int], own: Held, others: Collection[Held]
 ) -> Iterator[Reason]:
-    """Why server `sid` must not begin a new ensemble, each reason a sentence with the way out.
-    `running`: the other members that run."""
+    """Yield the reasons why server `sid` must not begin a new ensemble, each with its remedy.
+    `running` are the other members that run."""
     together = {sid, *running}
     if verifier_of(old).contains_quorum(together):
         names = ", ".join(map(str, sorted(together)))

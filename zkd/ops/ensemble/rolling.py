@@ -115,7 +115,7 @@ class Rolling:
         return [filled(command, member) for command in (self.install, run) if command is not None]
 
     def go(self, ensemble: Survey, *, only_one: bool = False) -> Survey:
-        """Restart all that are left, or the first of them alone. Raises NotBack."""
+        """Restart the remaining members, or with `only_one` the first of them. Raises NotBack."""
         wanted = [member.id for member in order(ensemble, self.done)]
         for number in range(1, len(wanted) + 1):
             left = [member for member in order(ensemble, self.done) if member.id in wanted]
@@ -151,7 +151,8 @@ class Rolling:
             raise
 
     def _restart(self, member: MemberInfo) -> None:
-        """Run the commands, and see the server stop."""
+        """Run a member's commands, and wait for proof that its server has stopped. Raises
+        NotBack."""
         *before, restart = self.commands(member)
         for command in before:
             self._run(command, member)
@@ -179,7 +180,8 @@ class Rolling:
         return surveyed
 
     def _undo(self, ensemble: Survey, member: MemberInfo, undo: str, error: NotBack) -> None:
-        """Bring a member back as it was before. Raises NotBack with what has come of it."""
+        """Roll back the change on a member, and restart it. Always raises NotBack, which says
+        whether the ensemble has recovered."""
         self.tell(f"  not healthy; rolling back the change on {member.name}")
         self.done -= {member.id}
         self._run(filled(undo, member), member)
@@ -211,8 +213,8 @@ def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, 
 
 
 def on_this_machine(members: Iterable[MemberInfo]) -> int | None:
-    """The member that runs on this machine; None if none does, or several: their services have
-    names of their own."""
+    """Return the ID of the only member on this machine, or None. Several members on one machine
+    have services with names of their own, so the default command fits none of them."""
     local_ids = [member.id for member in members if _is_here(member.host)]
     return local_ids[0] if len(local_ids) == 1 else None
 

@@ -13,8 +13,8 @@ from zkd.zab.quorum import Majority, Verifier, verifier_of
 
 @dataclass(frozen=True, slots=True)
 class Strength:
-    """`spare`: the number of voters, whichever they are, without which the others are still a
-    quorum; -1 if there is no quorum now."""
+    """The size and the fault tolerance of a membership. `spare` is the number of voters that may
+    fail, whichever they are; -1 if there is no quorum now."""
 
     voters: int
     observers: int

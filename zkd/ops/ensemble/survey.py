@@ -32,10 +32,8 @@ _LINES = ("server.", "group.", "weight.", "version=")
 
 
 def survey(given: str, access: Access) -> Survey:
-    """All members of the ensemble to which the servers of a connect string or of the target belong.
-
-    If neither a server nor a file says who they are, the servers that were given.
-    """
+    """Return all members of the ensemble to which the servers in `given` belong. If neither a
+    server nor a CONFIG names the members, the result has only the given servers."""
     asking = _Asking(access)
     is_target = given == access.server
     config = access.config if is_target else None
@@ -82,7 +80,8 @@ def members_of(given: str, access: Access) -> Survey:
 
 
 def look_again(ensemble: Survey, access: Access) -> Survey:
-    """The members as they are now: new ones too. While nobody says who they are, the same ones."""
+    """Survey an ensemble again, including new members. If no server reports the membership, the
+    result has the previous members with their present statuses."""
     servers = [*(member.status.server for member in ensemble.members), *ensemble.given]
     surveyed = survey(",".join(dict.fromkeys(servers)), access)
     if surveyed.current and surveyed.membership.servers:
@@ -108,7 +107,7 @@ def asked_again(ensemble: Survey, access: Access) -> Survey:
 
 
 def asked_alone(line: ServerLine, ensemble: Survey, access: Access) -> MemberInfo:
-    """A server that may not be a member yet, compared with the leader."""
+    """Return the status and the lag of a server that may not be a member yet."""
     port = address_of(ensemble.members[0].status.server)[1]
     server = _place(line, port, (), secure=access.secure)
     access.expect(server, line)
@@ -193,8 +192,11 @@ class _Asking:
 
 
 def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
-    """Where clients connect to a member: its line says it, or one of the `others` that were given
-    is on its machine, or it has the port of the first."""
+    """Return a member's client address.
+
+    This is the address in its server line, or else the address in `others` that has the member's
+    host, or else the member's host with `port`.
+    """
     if (client := line.client_endpoint(secure=secure)) is not None:
         return joined(client.host, client.port)
     host = line.addresses[0].host

@@ -34,7 +34,8 @@ def server_in(pid_file: Path) -> int | None:
 
 
 def _is_server(pid: int) -> bool:
-    """After a crash or a reboot, the PID in a file may belong to any process."""
+    """Whether the process `pid` is a server. After a crash or a reboot, the PID in a file may
+    belong to any process."""
     with suppress(OSError):
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
         is_process = f"\nTgid:\t{pid}\n".encode() in Path(f"/proc/{pid}/status").read_bytes()

@@ -104,7 +104,8 @@ def _refuse_unusable(key: str, folder: Path) -> None:
 
 
 def _refuse_closed_files(config: Config) -> None:
-    """Files without which no server with these keys starts."""
+    """Raise OperatorError if this user cannot read a configured file that the server needs to
+    start."""
     for key, path in (
         ("session.key", config.session_key),
         ("sasl.keytab", config.sasl_keytab),
@@ -119,8 +120,11 @@ def _refuse_closed_files(config: Config) -> None:
 
 
 def warn_root(config: Config, log: Log) -> None:
-    """Root has started the server of another user. The supervisor gives that user the files when
-    all serves and at an orderly stop; those that are made in between are root's after a crash."""
+    """Log a warning if root has started the server of another user.
+
+    The supervisor gives the files to that user when the server begins to serve, and at an orderly
+    stop. After a crash, the files that were created in between belong to root.
+    """
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
         info = folder.stat()
         if os.geteuid() == 0 != info.st_uid:

@@ -43,8 +43,9 @@ _GROWING = 'docs/ensembles.md, "From one server to three, and back"'
 
 @dataclass(frozen=True, slots=True)
 class Initialized:
-    """`made`: the directories that were missing. `aside`: the directories of the old data.
-    `kept`: the server has data, and only myid was written."""
+    """The result of `initialize`. `made` are the directories that were created, and `aside` the
+    directories with the old data. `kept` means that the server has data, and only myid was
+    written."""
 
     data_dir: Path
     log_dir: Path

@@ -48,8 +48,8 @@ def history_store(config: Config) -> FolderStore:
 
 
 def present_timeline(config: Config) -> ServerTimeline:
-    """All that a server has acknowledged; of a member that cannot be asked up to 2 s less. Raises
-    OperatorError."""
+    """Open the timeline of all transactions that a server has acknowledged. For a member that
+    cannot be asked, up to the last 2 s are missing. Raises OperatorError."""
     timeline = ServerTimeline(
         config.data_dir, config.data_log_dir, committed_of(config), config.history_omit
     )

@@ -75,7 +75,8 @@ def users_at(addresses: set[bytes], port: int) -> set[int]:
 
 
 def _listening(addresses: set[bytes] | None, port: int) -> dict[str, int]:
-    """The user of each such socket, by its inode. None stands for any address."""
+    """Return the user ID of each socket that listens on `port` at one of `addresses`, by the
+    socket's inode. None for `addresses` matches any address."""
     listening = {}
     for name in ("tcp", "tcp6"):
         for fields in _rows(PROC / "net" / name):
@@ -146,7 +147,7 @@ def _sockets(files: Iterable[Path]) -> Iterator[str]:
 # this user, only gives an address and is not checked.
 
 STARTS_WITHIN_S: Final = 1.0
-"""A server that starts binds its ports a moment before it has its sockets."""
+"""How long a starting server may have its ports without its sockets."""
 _POLL_S: Final = 0.1
 
 
@@ -188,7 +189,8 @@ def _own_sockets(config: Config) -> Path | None:
 
 
 def _may_be_locked(config: Config) -> bool:
-    """The lock also shows a server of another user or in another container."""
+    """Whether dataDir is locked, or its lock cannot be examined. The lock also reveals a server of
+    another user or in another container."""
     try:
         return is_locked(config.data_dir)
     except PermissionError:

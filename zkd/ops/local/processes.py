@@ -36,7 +36,8 @@ FLUSH_WITHIN_S: Final = 5.0
 FLUSH_POLL_S: Final = 0.05
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
 _LAUNCHES: Final = itertools.count()
-"""Each question has an inbox of its own, so that threads can ask at the same time."""
+"""Numbers for the inboxes of queries. Each query has its own inbox, so that threads can ask at the
+same time."""
 
 
 def living(runtime_dir: Path, *kinds: str) -> dict[str, int]:
@@ -61,8 +62,8 @@ def may_be_member(config: Config) -> bool:
 
 
 def committed_of(config: Config) -> int | None:
-    """Up to where a member's log is committed; None unless it serves and answers. A server that is
-    known to run alone is not asked."""
+    """Return a member's last committed zxid, or None unless the member serves and answers. A server
+    that is known to be standalone is not asked."""
     if not may_be_member(config):
         return None
     try:
@@ -95,8 +96,8 @@ def refresh_tree_file(
 
 
 def recent_callers(config: Config) -> list[Caller]:
-    """The callers that the front-ends have reported last, which the history's files may not have
-    yet. Nothing of front-ends that are stopped or do not answer."""
+    """Return the callers that the front-ends have reported last, which the history's files may not
+    have yet. A front-end that is stopped or does not answer contributes none."""
     try:
         folder = folder_of_server(config)
         launches = living(folder, "frontend")

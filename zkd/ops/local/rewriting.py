@@ -34,11 +34,13 @@ from zkd.storage.snapshots.snapshot import opened
 from zkd.tree import rewrite
 
 ROUNDS: Final = 8
-"""The second finds nothing if no client writes and no node has changed its kind."""
+"""The limit of passes over the tree. The second pass finds nothing if no client writes and no znode
+has changed its type."""
 BATCH_PARTS: Final = 100
 BATCH_BYTES: Final = 128 << 10
 IN_FLIGHT_PARTS: Final = 200
-"""A leader prepares a batch in 2 to 4 ms; its clients wait for no more than two of them."""
+"""The limit of unanswered parts. A leader prepares a batch in 2 to 4 ms, and its clients wait for
+at most two batches."""
 PART_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET) // IN_FLIGHT_PARTS
 """A request counts as at least one part for this many bytes."""
 SESSION_MS: Final = 40_000
@@ -49,8 +51,8 @@ AGAIN: Final = "run the command again, or send the snapshot again; the completed
 def put_back(
     path: Path, live: Path, config: Config, runtime_dir: Path, *, delete_ephemerals: bool = False
 ) -> dict[str, Any]:
-    """Make the ensemble's tree that of a snapshot of any form; `live`: a snapshot of the tree as it
-    is now. What was done. Raises OperatorError."""
+    """Make the ensemble's tree equal to the snapshot at `path`, and return the counts of the work.
+    `live` is a snapshot of the present tree. Raises OperatorError."""
     settings = tree_settings(config)
     changed = 0
     with (
@@ -88,7 +90,8 @@ def put_back(
 
 @contextlib.contextmanager
 def scratch_folder(data_dir: Path) -> Iterator[Path]:
-    """A directory that the admin process removes if whoever works in it is killed."""
+    """Yield a temporary directory in dataDir. If this process is killed, the admin process removes
+    the directory."""
     folder = Path(tempfile.mkdtemp(prefix="restore-", suffix=".tmp", dir=data_dir))
     try:
         yield folder
@@ -97,8 +100,8 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
 
 
 def fitted(part: bytes, frame_max: int) -> list[bytes]:
-    """A part, or shorter ones in its place. Raises OperatorError if those are too large for a
-    request."""
+    """Return `part`, or shorter parts with the same effect if it exceeds `frame_max`. Raises
+    OperatorError if these are still too large for a request."""
     room = frame_max - HEADER_BYTES
     parts = [part] if len(part) <= room else rewrite.shortened(part)
     if (size := max(map(len, parts))) > room:
@@ -112,7 +115,8 @@ def fitted(part: bytes, frame_max: int) -> list[bytes]:
 
 
 def write(session: RestoreSession, parts: Iterable[bytes], frame_max: int) -> None:
-    """Write these parts of a `Difference`; what the server holds and applies then has them."""
+    """Send the parts of a `Difference` in batches, and wait until the server has applied them
+    all."""
     batch: list[bytes] = []
     size = 0
     room = min(BATCH_BYTES, frame_max - HEADER_BYTES)

@@ -63,7 +63,7 @@ def require_folders(config: Config) -> None:
 
 
 def require_log(server: Config) -> None:
-    """Raises OperatorError unless the server's directories and its log exist."""
+    """Raise OperatorError unless the server's directories and its log exist."""
     require_folders(server)
     if not find_log(server.data_log_dir).exists():
         raise OperatorError(

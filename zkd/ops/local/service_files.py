@@ -92,7 +92,8 @@ def _stores(tls_set: Set) -> Iterator[tuple[str, Path | None]]:
 
 
 def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposure]:
-    """One error for each obstacle, however many keys lead to it."""
+    """Return the paths that the server's user cannot open. Each obstacle is listed once, however
+    many keys lead to it."""
     user = service_user.user_of(config.data_dir, config.source)
     exposures: dict[Path, Exposure] = {}
     for key, path in paths:

@@ -42,16 +42,20 @@ UNDO_CREATE: Final = "create"
 UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
 """The operations whose changes can be undone without other changes."""
 COMPARED_MAX: Final = 10
-"""A plan has the present data of this many changed znodes, and placeholders for the rest."""
+"""The number of changed znodes whose present data a plan keeps. The other znodes get
+placeholders."""
 _CONTAINER_FLAGS: Final = 4
 _TTL_FLAGS: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """`may`: whether an ACL grants permissions for a path. `may_read_deleted`: whether the user
-    may read a deleted znode that had this path and this ACL; None if the user sees no deleted
-    znodes, not even their names."""
+    """The permissions of the user for whom a plan is reduced.
+
+    `may` says whether an ACL grants permissions for a path. `may_read_deleted` says whether the
+    user may read a deleted znode that had this path and this ACL. It is None if the user sees no
+    deleted znodes, not even their names.
+    """
 
     may: Callable[[bytes | None, int, str], bool]
     may_read_deleted: Callable[[str, bytes | None], bool] | None
@@ -86,8 +90,11 @@ class Write(NamedTuple):
 
 @dataclass(slots=True)
 class UserPlan:
-    """`counters`: parts (zkd/tree/rewrite.py) that follow the writes. `seen`: the raw stat of each
-    existing znode that is written. `changes`: what the writes do to each znode."""
+    """The part of a restore that one user may carry out, as client requests.
+
+    `counters` are parts (zkd/tree/rewrite.py) that follow the writes. `seen` has the raw stat of
+    each existing znode that is written. `changes` says what the writes do to each znode.
+    """
 
     steps: list[Step] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
@@ -96,8 +103,9 @@ class UserPlan:
     changes: list[ZnodeChange] = field(default_factory=list)
 
     def fingerprint(self, zxid: int) -> str:
-        """A text that is equal for two plans of a zxid only if they write the same over the same.
-        It depends on no value and no ACL, which the user could otherwise guess by it."""
+        """Return a hash that two plans of a zxid share only if they take the same steps on the same
+        versions of znodes. It depends on no value and no ACL, so the user cannot guess those from
+        it."""
         written = [tuple(step) for step in self.steps if step.verb != SKIP]
         stats = self.seen.values()
         stamps = [stat[CZXID : MZXID + 8] + stat[AVERSION : AVERSION + 4] for stat in stats]
@@ -112,8 +120,8 @@ class Reducer:
         self, user: User, present: RowSource, past: RowSource, settings: TreeSettings, top: str,
         *, only_missing: bool, op: str | None = None, only: Container[str] | None = None,
     ) -> None:  # fmt: skip
-        """`op`: one of UNDOABLE, or None to undo all operations. `only`: the znodes that may be
-        written, or None for all."""
+        """Prepare to reduce a restore of the subtree `top`. `op` is one of UNDOABLE, or None to
+        undo all operations. `only` has the znodes that may be written, or is None for all."""
         self._only = only
         self._op = op
         self._user = user
@@ -205,8 +213,11 @@ class Reducer:
         self._occupied.add(parent_and_name(path)[0])
 
     def _change(self, path: str, parts: list[bytes]) -> None:
-        """Data and ACL are restored together or not at all, because the ACL protects the data.
-        The undo of one operation restores only one of them."""
+        """Add the writes for a znode that exists in both trees.
+
+        Data and ACL are restored together or not at all, because the ACL protects the data. The
+        undo of one operation restores only one of them.
+        """
         data, stat, acl = node = _node(self._present, path)
         if self._op is not None:
             kind = rewrite.SET_DATA if self._op == UNDO_DATA else rewrite.SET_ACL
@@ -233,8 +244,9 @@ class Reducer:
             self._acls[path] = acl
 
     def _counters(self) -> Iterator[bytes]:
-        """The counters that the creates leave behind their past values. A container without
-        children keeps its counter, because the server removes a used container that is empty."""
+        """Yield a part for each sequence counter that would stay below its past value after the
+        creates. A container without children keeps its counter, because the server removes a used
+        container that is empty."""
         for path, created in self._created.items():
             stat, now = _node(self._past, path).stat, node_at(self._present, path)
             reached = wrap_int(created + (0 if now is None else int_at(now.stat, CVERSION)))

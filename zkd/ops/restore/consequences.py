@@ -46,7 +46,7 @@ class Gain:
 
 @dataclass(frozen=True, slots=True)
 class WidenedAcl:
-    """An existing znode that admits more than before."""
+    """An existing znode whose restored ACL grants more than its present ACL."""
 
     path: str
     gains: tuple[Gain, ...]
@@ -57,7 +57,8 @@ class WidenedAcl:
 
 @dataclass(frozen=True, slots=True)
 class ExceededLimit:
-    """`name`: the path of a quota, or a tenant. `unit`: ZNODES, BYTES or METADATA."""
+    """A quota or a tenant's limit that a restore exceeds. `name` is the quota's path or the
+    tenant's name. `unit` is ZNODES, BYTES or METADATA."""
 
     kind: str
     name: str

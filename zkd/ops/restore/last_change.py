@@ -49,7 +49,7 @@ class LastChange:
         return f"the {what} of {entry.path} at {zxids}, {time_text(entry.time_ms)}"
 
     def require_restorable(self, past: PastTree, server: Config) -> None:
-        """Raises OperatorError if the znode was missing or ephemeral in `past`, the tree of
+        """Raise OperatorError if the znode was missing or ephemeral in `past`, the tree of
         `source`."""
         node = node_at(past.reader, self.entry.path)
         if node is None and not self.is_deletion:
@@ -74,8 +74,11 @@ def last_change(server: Config, path: str) -> LastChange:
 
 
 def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
-    """See `last_change`. Only the end of the history is read: a gap may hide a later change, and
-    the changes of an earlier timeline may have been discarded."""
+    """Find the last change of a znode in an open history. Raises OperatorError.
+
+    Only the last span of the history is read: a gap may hide a later change, and the changes of an
+    earlier timeline may have been discarded.
+    """
     timeline = whole.timelines[-1]
     history = ArchiveHistory([timeline], whole.where)
     if not (spans := timeline.spans()):

@@ -83,11 +83,14 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Writes in a file. `counts`: znodes by CREATE, CHANGE and DELETE. `size`: the number of parts.
-    `replaced`: the znodes that are deleted and created again because of their kind.
-    `ephemerals`: the live ones that are in the way, and their sessions. `omitted`: the znodes that
-    are not restored, because the history omits their values. Only `first_plan` fills in `widened`,
-    `exceeded` and `damage`, which is the reason if the limits could not be checked."""
+    """The writes of one pass of a restore, which are kept in `file`.
+
+    `counts` has the numbers of znodes by CREATE, CHANGE and DELETE, and `size` is the number of
+    parts. `replaced` are the znodes that are deleted and created again because of their type.
+    `ephemerals` maps the live ephemerals that are in the way to their sessions. `omitted` are the
+    znodes that are not restored, because the history omits their values. Only `first_plan` fills in
+    `widened`, `exceeded` and `damage`, which says why the limits could not be checked.
+    """
 
     file: Path
     counts: Counter[str]
@@ -180,9 +183,12 @@ class LiveRestore:
 def _with_removable_parents(
     parts: Iterable[bytes], past: RowSource, server: Config
 ) -> Iterator[bytes]:
-    """Add the creation of containers and TTL znodes just before their children. The server may have
-    removed them since the plan, because they were empty. A create ignores an existing znode, so the
-    first child is followed by its parent's counter, for a parent that is not the planned one."""
+    """Yield `parts`, with a create of each container or TTL znode just before its children.
+
+    The server may have removed such a parent since the plan, because it was empty. A create ignores
+    an existing znode, which may not be the planned one, so the parent's counter is set after its
+    first child.
+    """
     settings = tree_settings(server)
 
     def creates(path: str) -> Iterator[bytes]:
@@ -321,15 +327,15 @@ def _require_no_ephemeral_above(path: str, present: RowSource, settings: TreeSet
 
 
 def _existing(settings: TreeSettings, present: NamedRow | None, wanted: NamedRow | None) -> bool:
-    """Leaves alone every znode that exists. The comparison itself keeps and reports an ephemeral
-    that is in the way of children."""
+    """The `Leaves` filter of --only-missing, which skips every znode that exists. An ephemeral that
+    is in the way of children is left to the comparison, which keeps and reports it."""
     if present is not None and wanted is not None and num_children(wanted.stat):
         return ephemeral.kind(owner(present.stat), settings) != ephemeral.NORMAL
     return present is not None
 
 
 def _other_than(path: str, present: NamedRow | None, wanted: NamedRow | None) -> bool:
-    """Leaves alone every znode except this one."""
+    """The `Leaves` filter that skips every znode except the one at `path`."""
     return wanted is None or wanted.path != path
 
 

@@ -34,13 +34,14 @@ from zkd.storage.treefile.schema import EMPTY_NODES
 
 @dataclass(frozen=True, slots=True)
 class PastTree:
-    """A tree in a temporary file. `where`: what it was made of. `time_ms`: of its last transaction.
-    `timeline`: the name of its timeline. Both are None where they are not known. `passed_over`: a
-    description of each timeline that may end later, by name. `is_own`: it comes from a timeline of
-    the server that is to get it.
+    """The tree to restore, in a temporary file, and what is known of its origin.
 
-    `ensemble`, `highest_zxid` and `given_up` are what a history knows for the identity of restored
-    data: `ensemble.renewed(highest_zxid, given_up)`."""
+    `where` names the source. `time_ms` is the time of the tree's last transaction, and `timeline`
+    the name of its timeline; both are None if they are not known. `passed_over` describes, by name,
+    each timeline that may end later. `is_own` means that the tree comes from a timeline of the
+    server that will get it. The restored data gets the identity
+    `ensemble.renewed(highest_zxid, given_up)`.
+    """
 
     reader: TreeReader
     where: str
@@ -88,8 +89,11 @@ class RestoreSource:
 
     @property
     def snapshot(self) -> Path | None:
-        """The path if the source is one file. A directory that is neither a backup nor asked for a
-        moment counts as one, for the error that names the file in it."""
+        """The path if the source is a snapshot file; otherwise None.
+
+        A directory counts as a snapshot if it is no backup and no moment was given. The error for
+        that snapshot then names the right file in the directory.
+        """
         path = self.path
         if path is None or self.from_backup:
             return None
@@ -157,9 +161,12 @@ def _described(
 
 
 def require_same_ensemble(past: PastTree, server: Config, present: RowSource, nodes: int) -> None:
-    """Raises OperatorError if a tree comes from another ensemble than the server's, whose tree is
-    `present` and has `nodes` znodes. The identities decide; where one is missing, the trees do. A
-    server without znodes of clients takes any tree."""
+    """Raise OperatorError if `past` comes from another ensemble than the server's tree `present`,
+    which has `nodes` znodes.
+
+    The ensemble identities decide. If one of them is missing, the trees are compared. A server
+    without znodes of clients accepts any tree.
+    """
     if nodes <= EMPTY_NODES or past.is_own:
         return
     own = identity.read_or_empty(server.data_dir)

@@ -225,7 +225,7 @@ def is_running(server: Config) -> bool:
 
 
 def _require_stopped(server: Config, existing: ExistingData) -> None:
-    """Raises OperatorError if the server runs, or has data that may not be replaced."""
+    """Raise OperatorError if the server runs, or has data that may not be replaced."""
     if not find_log(server.data_log_dir).exists() or not server.data_dir.is_dir():
         return
     try:
@@ -244,7 +244,7 @@ def _require_stopped(server: Config, existing: ExistingData) -> None:
 
 
 def _require_own(past: PastTree, server: Config) -> None:
-    """Raises OperatorError if the server has data of another ensemble than the past tree's."""
+    """Raise OperatorError if the server's data is from another ensemble than the past tree."""
     with ExitStack() as stack:
         try:
             present = stack.enter_context(present_tree(server, None))

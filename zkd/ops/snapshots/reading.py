@@ -71,7 +71,8 @@ def _has_suffix(path: Path, form: SnapshotFormat) -> bool:
 def _converted(
     form: SnapshotFormat, path: Path, folder: Path, settings: TreeSettings
 ) -> Path | None:
-    """The tree file; None if the file is not of this format."""
+    """Convert a snapshot of the format `form` to a tree file in `folder`, and return that file.
+    Return None if the snapshot has another format."""
     try:
         try:
             form.verify(path)

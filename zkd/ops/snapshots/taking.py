@@ -43,7 +43,7 @@ from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
 FOLDER: Final = SNAPSHOTS_NAME
-"""In dataDir."""
+"""The name of the snapshots' directory in dataDir."""
 DEFAULT_FORMAT: Final = "zkd"
 NICENESS: Final = 10
 """The low priority of commands that copy or verify a tree beside a running server."""
@@ -273,9 +273,13 @@ def whole_snapshots(data_dir: Path) -> list[Path]:
 def purge(
     config: Config, forms: Iterable[SnapshotFormat] | None = None, taken: Path | None = None
 ) -> tuple[Path, ...]:
-    """Remove old snapshots from dataDir/snapshots, those of each format by themselves, as the
-    configuration says. `forms`: all that plugins know, if it is None. `taken`: stays in any case;
-    beside those of an earlier server it may have the lowest zxid."""
+    """Remove old snapshots from dataDir/snapshots as the configuration says, and return their
+    paths.
+
+    Each of `forms` is counted separately; the default is all formats of the plugins. The snapshot
+    `taken` always stays, because beside the snapshots of an earlier server it may have the lowest
+    zxid.
+    """
     old = _old_snapshots(config, forms) if config.purge else []
     gone = tuple(path for path in old if path != taken)
     for path in gone:

@@ -83,7 +83,8 @@ VIEW: Final = View(
     "zxid, time_ms, path, step",
     1e8,
 )
-"""The costs are high because every search reads whole files: in a join it should come first."""
+"""The view's columns. Their costs are high because every search reads whole files, so the view
+should come first in a join."""
 
 
 def rows(

@@ -46,9 +46,8 @@ class Query:
     """
 
     def __init__(self, text: str, views: Sequence[View], warn: Callable[[str], None]) -> None:
-        """Raises OperatorError unless the text is exactly one statement that only reads.
-
-        `warn` gets a sentence for each column that is compared with an unsuitable value."""
+        """Check a statement. Raises OperatorError unless `text` is exactly one statement that only
+        reads. `warn` gets a sentence for each column that is compared with an unsuitable value."""
         self.views: set[str] = set()
         self._sources: dict[str, Rows] = {}
         self._db = db = apsw.Connection(":memory:")
@@ -164,7 +163,8 @@ class Doubts:
         self._warned: set[str] = set()
 
     def examine(self, column: Column, value: object, equal: bool) -> None:
-        """The column is compared with a value, or with the set of values of an `IN`."""
+        """Warn if `column` is compared with an unsuitable value. For `IN`, `value` is a set of
+        values."""
         for item in value if isinstance(value, set) else (value,):
             if column.name not in self._warned and (said := advice(column, item, equal=equal)):
                 self._warned.add(column.name)

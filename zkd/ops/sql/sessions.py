@@ -12,7 +12,8 @@ from zkd.ops.sql.znodes import TreeIndex
 
 
 class SqlSession(NamedTuple):
-    """A row. The fields from `address` on are None without a known connection."""
+    """A row of the view `sessions`. The fields from `address` on are None without a known
+    connection."""
 
     id: int
     timeout_ms: int
@@ -54,7 +55,8 @@ class SessionsView:
     def __init__(
         self, tree: TreeIndex, connections: Mapping[int, Mapping[str, Any]], callers: Callers
     ) -> None:
-        """`connections`: by session, each with FIELDS as far as they are known."""
+        """Join the tree's sessions with `connections`, which has the known FIELDS of each
+        session."""
         self._tree = tree
         self._connections = connections
         self._identities = {

@@ -66,8 +66,9 @@ class CounterTally:
         self.counters |= counters_at(client, top, list(self.outrun))
 
     def needed(self, counters: Mapping[str, int] | None = None) -> dict[str, int]:
-        """Those of `counters`, by default the noted ones, that creating the children does not
-        reach. An empty container is left out, because a server removes it once it was used."""
+        """Return the counters that creating the children does not reach. `counters` defaults to the
+        noted counters. An empty container is left out, because a server removes it once it was
+        used."""
         return {
             path: counter
             for path, counter in (self.counters if counters is None else counters).items()

@@ -136,7 +136,7 @@ def copy(
 
 
 def _require_few(steps: Mapping[str, int], top: str) -> None:
-    """Raises OperatorError if advancing the counters by these steps would take too long."""
+    """Raise OperatorError if advancing the counters by these steps would take too long."""
     if (total := sum(steps.values())) > counters.STEPS_MAX:
         path = max(steps, key=steps.__getitem__)
         raise OperatorError(
@@ -202,7 +202,7 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
 
 
 def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:
-    """Raises OperatorError if a request that writes a znode has more than `limit` bytes."""
+    """Raise OperatorError if a request that writes `znode` has more than `limit` bytes."""
     size = request_bytes(znode.below(top), znode)
     if size > limit:
         raise OperatorError(

@@ -26,7 +26,8 @@ _SHOWN = 200
 
 @dataclass(frozen=True, slots=True)
 class KeyValues:
-    """`znodes`: parents first. `implied`: the paths that are only the parents of keys."""
+    """The znodes for the keys of an etcd or Consul export, parents first. `implied` are the paths
+    that are only the parents of keys."""
 
     znodes: list[SubtreeZnode]
     implied: set[str]

@@ -39,8 +39,8 @@ class Found(NamedTuple):
     acl: tuple[ACL, ...] = ()
 
     def relative_to(self, top: str) -> SubtreeZnode:
-        """Return it as a znode of the subtree at `top`. Servers tell no client which znodes are
-        containers or have a time to live: these are persistent here."""
+        """Return this znode as part of the subtree at `top`. A container or TTL znode becomes
+        persistent, because servers do not tell clients these types."""
         path = self.path[len(top) :].lstrip("/")
         kind = EPHEMERAL if self.stat.ephemeralOwner else PERSISTENT
         return SubtreeZnode(path, self.data, self.acl, kind, counter=counter_of(self.stat))
@@ -162,7 +162,8 @@ def subtree(
 
 
 def _some(parents: list[tuple[str, int]], children: int) -> list[str]:
-    """Take the next parents, until they have at least this number of children together."""
+    """Remove the next znodes from `parents` until they have at least `children` children together,
+    and return their paths."""
     taken: list[str] = []
     while parents and children > 0 and len(taken) < LISTING_BATCH:
         path, number = parents.pop()

@@ -34,7 +34,7 @@ MULTI_BYTES = rq.HEADER_BYTES + OPERATION_BYTES
 _MODES = {CONTAINER: CreateMode.CONTAINER, TTL: CreateMode.PERSISTENT_WITH_TTL}
 
 Tell = Callable[[str, str], None]
-"""Hears what is done ("create", "change the data of", ...), and to which path."""
+"""A callback that gets each action ("create", "change the data of", ...) and its path."""
 
 
 @dataclass(slots=True)
@@ -66,12 +66,12 @@ def _entries(acl: Iterable[Any]) -> list[AclEntry]:
 
 @dataclass(eq=False)
 class SubtreeWriter:
-    """Writes znodes below `top`. With `replace` it also changes those that differ; with `plan` it
-    only says and counts what it would do.
+    """Writes znodes below `top`, and counts the changes.
 
-    `ephemerals`: write ephemeral znodes as persistent ones, do not skip them. `replace` changes no
-    ACL with `keep_acls`, and no data at the relative paths in `keep_data`. `max_request`:
-    jute.maxbuffer of the servers.
+    With `replace`, existing znodes that differ are changed too, except their ACLs with `keep_acls`,
+    and their data at the relative paths in `keep_data`. With `plan`, the changes are only reported
+    and counted. With `ephemerals`, ephemeral znodes are written as persistent znodes instead of
+    being skipped. `max_request` is the servers' jute.maxbuffer.
     """
 
     client: Client
@@ -171,7 +171,8 @@ class SubtreeWriter:
             self._closing[path] = [ACL(perms, Id(*who)) for perms, *who in between(old, new)]
 
     def _creation(self, path: str, znode: SubtreeZnode) -> list[rq.WireRequest]:
-        """One request, or two if the data fit only into a request of their own."""
+        """Return the requests that create a znode: one create, or a create and a setData if the
+        data fits only into a request of its own."""
         full = self.client.full(path)
         whole = creation(full, znode)
         if whole.size <= self.max_request or request_bytes(full, znode) > self.max_request:
@@ -212,7 +213,8 @@ class SubtreeWriter:
         self._empty.clear()
 
     def _call(self, path: str, request: rq.WireRequest) -> None:
-        """Send one change. A znode that gets no data is deleted: imports would leave it empty."""
+        """Send one change. If a new znode cannot get its data, it is deleted, because a later
+        import would leave it empty."""
         try:
             self.client.call(request, path)
         except ZkError as error:

@@ -327,12 +327,14 @@ _OVERRIDDEN: Final = "#overridden: "
 _LOGIN_KEY: Final = re.compile(r"plugin\.auth\.([^.]+)\.")
 _ENFORCED: Final = "enforce.auth.schemes"
 _FIXED: Final = frozenset({"datadir", "session.key", "secureclientport"})
-"""The installation and the profiles depend on these keys. In lower case."""
+"""The keys, in lower case, that further settings cannot change. The installation and the profiles
+depend on them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Further:
-    """`values`: the settings by key. `files`: the contents of the named files, by their names."""
+    """The further settings of an ensemble. `values` has them by key, and `files` has the contents
+    of the files that they name."""
 
     values: Mapping[str, str]
     files: Mapping[str, bytes]

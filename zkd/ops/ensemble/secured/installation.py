@@ -56,7 +56,8 @@ _LOOK_AGAIN_S = 0.2
 
 @dataclass(frozen=True, slots=True)
 class InstalledMember:
-    """An installed member. `grade`: of its security. `pid`: of a server in the background."""
+    """The result of an installation. `grade` is the member's security grade. `pid` is set for a
+    server that was started in the background."""
 
     id: int
     config: str
@@ -74,10 +75,11 @@ def install(
     empty: bool,
     replace_settings: bool = False,
 ) -> InstalledMember:
-    """Install a member and start it by "systemd", in the "background" or not ("no").
+    """Install a member, and start it as `start` says: "systemd", "background" or "no".
 
-    `say` gets each step. `empty`: move another server's data aside. `replace_settings`: in an
-    installed zoo.cfg. Raises OperatorError."""
+    `say` gets a line for each step. With `empty`, another server's data is moved aside. With
+    `replace_settings`, the settings of an installed zoo.cfg are replaced. Raises OperatorError.
+    """
     member = member_files.read(directory)
     shares_machine = names.is_loopback(member.host)
     if start is None:

@@ -90,8 +90,8 @@ def read(source: Path) -> MemberFiles:
 
 
 def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: Path) -> None:
-    """The server would not start without its login plugins, or with a wrong setting of one.
-    `places`: where the files are now, by the path that they will have."""
+    """Raise OperatorError if a login plugin is missing or has a wrong setting, because the server
+    would not start. `places` maps the future path of each file to its present path."""
     raw = {key: str(places.get(value, value)) for key, value in config.raw.items()}
     wanted = {".".join(key.split(".")[1:3]) for key in raw if key.startswith("plugin.auth.")}
     if missing := sorted(wanted - {plugin.source.plugin for plugin in loader.installed(raw)}):
@@ -116,7 +116,8 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
 
 
 def _refuse_stale_password(source: Path) -> None:
-    """The installation and the member's profile log in with this password."""
+    """Raise OperatorError unless the users file has the operator's password. The installation and
+    the member's profile log in with that password."""
     known = users.read(source / names.USERS_FILE).groups["clients"].get(names.OPERATOR, ())
     path = source / names.OPERATOR_PASSWORD
     if digest.keys(names.OPERATOR, digest.CLIENTS.realm, read_text(path).strip())[0] not in known:
@@ -129,7 +130,8 @@ def _refuse_stale_password(source: Path) -> None:
 
 
 def _refuse_invalid(path: Path, data: bytes) -> None:
-    """A running server would load such a certificate, and its clients would then refuse it."""
+    """Raise OperatorError if a certificate is unreadable, expired or not yet valid. A running
+    server would load such a certificate, and its clients would then refuse it."""
     try:
         chain = certificates(textfiles.pem(data))
     except ValueError:
@@ -172,9 +174,11 @@ def is_installed(member: MemberFiles) -> bool:
 def put(
     member: MemberFiles, user: pwd.struct_passwd | None, *, is_update: bool, replace_settings: bool
 ) -> Iterator[str]:
-    """Install the files, zoo.cfg last, and say what was done. `user`: the server's user, if that
-    is not the present one. An update keeps the profile, and zoo.cfg or, with `replace_settings`,
-    only its members. Raises OSError."""
+    """Install the member's files, zoo.cfg last, and yield a line for each step. Raises OSError.
+
+    `user` is the server's user, if that is not the present user. An update keeps the installed
+    profile and zoo.cfg. With `replace_settings`, it keeps only the members of that zoo.cfg.
+    """
     if not member.config_dir.exists():
         make_directory(member.config_dir)
         if user is not None:

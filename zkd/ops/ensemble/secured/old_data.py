@@ -62,7 +62,8 @@ def refuse_unrelated(member: MemberFiles) -> None:
 
 
 def _use_of(data_dir: Path, log_dir: Path) -> str:
-    """Why data may be needed; empty without data, and for a standalone server without znodes."""
+    """Return why the data in these directories may still be needed. The result is empty if there is
+    no data, or only that of a standalone server without znodes."""
     if not (any(data_in(data_dir)) or any(data_in(log_dir))):
         return ""
     if (data_dir / MEMBERS_NAME).exists():
