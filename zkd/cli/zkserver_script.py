@@ -16,7 +16,7 @@ from pathlib import Path
 
 from zkd import config as configuration
 from zkd.base import installation
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 from zkd.cli import explain
 from zkd.cli.terminal import tell
@@ -122,7 +122,9 @@ def _start(file: Path) -> int:
         daemon.stop(fork.pid)
         mend = "set ZOOPIDFILE to a file in a directory that this user can write to"
         what = f"the PID file cannot be written: {error.strerror}"
-        return _fail("FAILED TO WRITE PID", OperatorError(what, str(pid_file), mend))
+        return _fail(
+            "FAILED TO WRITE PID", OperatorError(what, str(pid_file), mend, code=system_code(error))
+        )
     print("STARTED")
     return 0
 

@@ -19,6 +19,7 @@ from struct import Struct
 
 import apsw
 
+from zkd.base.errors import system_code
 from zkd.base.system.files import open_descriptor
 from zkd.storage.files import database_files
 from zkd.storage.paced_sync import Patience, write_back
@@ -299,6 +300,13 @@ def empty_wal(db: apsw.Connection) -> None:
     db.set_busy_timeout(CLOSING_WAIT_MS)
     with contextlib.suppress(apsw.BusyError, apsw.FullError):
         db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+
+def error_code(error: BaseException) -> str:
+    """Return the code of an OperatorError that reports this error of SQLite or of the system."""
+    if isinstance(error, OSError):
+        return system_code(error)
+    return "disk_full" if is_full(error) else "system_error"
 
 
 def is_full(error: BaseException) -> bool:

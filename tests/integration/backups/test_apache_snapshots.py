@@ -15,6 +15,7 @@ from kazoo.security import make_digest_acl
 from tests.harness import apache
 from tests.harness.admin import ON, Answer, ask_all, port_of
 from tests.harness.commands import zkd_process
+from tests.harness.errors import codes_in
 from tests.harness.trees import differences, furnish, read_tree
 from tests.harness.waiting import until
 from zkd.plugins.formats import ApacheFormat
@@ -192,16 +193,17 @@ def test_a_body_that_is_no_snapshot_is_refused_at_once() -> None:
         client = one.client()
         client.create("/a", b"a" * 100_000)
         whole = ask_all(port, "/commands/snapshot", authorization="ip").body
-        for body, what in {
-            b"<html>502 Bad Gateway</html>": "this is not a snapshot; it looks like an HTML page",
-            b"no" * 200_000: "it looks like text that starts with",
-            gzip.compress(whole)[:-100]: "this snapshot is incomplete",
-            whole[:-1000]: "this snapshot is incomplete",
+        for body, (code, fact) in {
+            b"<html>502 Bad Gateway</html>": ("no_snapshot", "HTML"),
+            b"no" * 200_000: ("no_snapshot", "nonono"),
+            gzip.compress(whole)[:-100]: ("truncated", "snapshot"),
+            whole[:-1000]: ("truncated", "snapshot"),
         }.items():
             refused = ask_all(port, RESTORE, method="POST", authorization="ip", body=body)
             assert refused.status == 400
             assert refused.json["command"] == "restore"
-            assert what in refused.json["error"]
+            assert fact in refused.json["error"]
+            until(lambda code=code: codes_in(one.log.read_text())[-1:] == [code])
         with socket.create_connection(("127.0.0.1", port), timeout=10) as large:
             head = "Host: localhost\r\nAuthorization: ip\r\nContent-Length: 9000000000\r\n\r\n"
             large.sendall(f"POST {RESTORE} HTTP/1.1\r\n{head}".encode() + bytes(100_000))

@@ -549,4 +549,4 @@ def test_members_and_an_observer_share_a_destination(
         assert (status, json.loads(printed)["restored"]["digest_equal"]) == (0, True)
     assert len(timelines(FolderStore(tmp_path))) == 3
     ensemble.leader().stop()
-    until(lambda: "is not serving" in run_zkd("backup", config)[1])
+    until(lambda: '"complete": false' in run_zkd("backup", config, "--json")[1])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -80,6 +81,7 @@ def test_commands_and_the_history_go_on(zookeeper: Server, run_zkd: RunZkd, tmp_
     client = zookeeper.client()
     client.create("/deleted", b"new")
     client.delete("/deleted")
-    assert run("history", "/deleted").count("are not in this history") == 3
+    gaps = re.findall(r"(?m)^\D+[\d:.T-]+Z\D+[\d:.T-]+Z\D*$", run("history", "/deleted"))
+    assert len(gaps) == 3, "each gap is named by its two times"
     run("restore", "--path", "/deleted", "--undo")
     assert client.get("/deleted")[0] == b"new"

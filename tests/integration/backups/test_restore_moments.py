@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import re
 import shlex
 import signal
 import subprocess
@@ -58,7 +59,7 @@ def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, r
         "restore", server.data_dir, "--data", folder, "--to-zxid", hex(zxid), KEEP
     )
     assert status == 0, printed
-    assert f"continues at {zxid:#x}" in printed
+    assert len(re.findall(rf"{zxid:#x}\b", printed)) == 2, "the restored zxid and the last one"
     with zkd.testing.server(dataDir=folder) as again:
         assert served(again.port) == load.at(zxid), hex(zxid)
 

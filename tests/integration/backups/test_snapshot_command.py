@@ -265,7 +265,7 @@ def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
         client.stop()
         running.stop()
         assert main(command.split()) == 0
-        assert "previous data from" in capsys.readouterr().out
+        assert "replaced-" in capsys.readouterr().out
         running.start()
         client = running.client()
         assert client.get("/last")[0] == b"acknowledged"
@@ -445,7 +445,7 @@ def test_plugins_are_listed_with_what_becomes_of_them(
     assert "unwell from the start" in found["observer.unwell"]["reason"]
     assert found["observer.unwell"]["distribution"] == "acme-observer-unwell"
     assert found["metrics.nowhere"]["state"] == "refused"
-    assert "not installed" in found["authProvider.1"]["reason"]
+    assert "kerberos" in found["authProvider.1"]["reason"]
 
 
 def test_plugins_without_a_configuration(capsys: pytest.CaptureFixture[str]) -> None:

@@ -24,6 +24,7 @@ import pytest
 import zkd.testing
 from tests.harness.commands import COMMAND
 from tests.harness.disks import fill, mounted
+from tests.harness.errors import codes_in
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
@@ -94,7 +95,8 @@ def test_an_interrupted_benchmark_deletes_its_znodes(server: Server) -> None:
     client = server.client()
     with started("bench", server.hosts, "--keys=5", "--workload=create", "--duration=1h") as bench:
         until(lambda: client.exists("/zkd-bench/new") and client.get_children("/zkd-bench/new"))
-        assert "no znodes" in interrupted(bench)
+        said = interrupted(bench)
+        assert (len(said.rpartition("zkd: ")[2].splitlines()), "/zkd-bench" in said) == (2, False)
     assert client.exists("/zkd-bench") is None
 
 
@@ -109,7 +111,7 @@ def test_an_interrupted_deleteall_says_how_far_it_got(server: Server) -> None:
     deleted = re.search(r"progress: deleted znodes: ([\d,]+) of 5,001\n", said)
     assert deleted, said
     assert 0 < int(deleted[1].replace(",", "")) <= 5000 - client.exists("/many").numChildren
-    assert "may take effect" in said
+    assert "deleteall" in said
 
 
 def test_an_interrupted_restore_names_its_undo_with_json_too(
@@ -202,9 +204,9 @@ def test_a_bad_disk_is_status_2_and_is_named(
             command: run_zkd(*command.format(disk=disk, config=config, snapshot=snapshot).split())
             for command in WRITING
         }
-    named = re.compile("disk is full|no space left" if fault == "full" else "read-only", re.I)
-    wrong = {name: end for name, end in ends.items() if end[0] != 2 or not named.search(end[1])}
-    assert wrong == {}
+    code = "disk_full" if fault == "full" else "read_only_file_system"
+    wrong = {name: end for name, end in ends.items() if (end[0], codes_in(end[1])) != (2, [code])}
+    assert not wrong, str(wrong)
 
 
 # -- locales and colors ----------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from tests.harness.servers import Server, ServerFailed, free_port
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
@@ -22,34 +23,44 @@ MEMBER = (
     "server.1=127.0.0.1:{port}:{other} "
 )
 REFUSED = {
-    "no key store": (TLS, "TLS requires a key"),
-    "missing key store": (TLS + "ssl.keyStore.location={f}/none.p12", "none.p12"),
-    "old protocols": (TLS + STORE + "ssl.enabledProtocols=TLSv1", "none of these protocols"),
-    "certificate scheme": (TLS + STORE + "plugins.disabled=auth.x509", "scheme x509"),
-    "JAAS syntax": ("java.security.auth.login.config={f}/broken", "broken"),
+    "no key store": (TLS, "missing_key ssl.keyStore.location"),
+    "missing key store": (TLS + "ssl.keyStore.location={f}/none.p12", "not_found none.p12"),
+    "old protocols": (TLS + STORE + "ssl.enabledProtocols=TLSv1", "unsupported TLSv1.3"),
+    "certificate scheme": (TLS + STORE + "plugins.disabled=auth.x509", "x509 ssl.authProvider"),
+    "JAAS syntax": ("java.security.auth.login.config={f}/broken", "plugin_unusable broken:1"),
     "rule": (
         "authProvider.1=plugin:sasl security.auth_to_local=RULE:[2:$1",
-        "the format is RULE",
+        "plugin_unusable RULE:[2:$1",
     ),
     "required scheme": ("enforce.auth.enabled=true enforce.auth.schemes=kerberos", "kerberos"),
-    "SASL without users": ("sessionRequireClientSASLAuth=true", "scheme sasl"),
-    "short session key": ("session.key={f}/broken", "too short"),
-    "open secret": ("session.key={f}/open", "chmod o="),
-    "log settings": ("log.config={f}/broken", "broken"),
-    "log file": ("log.config={f}/log.yaml", "the log file cannot be opened"),
-    "file as dataDir": ("dataDir={f}/broken", "not a directory"),
-    "dataLogDir below a file": ("dataLogDir={f}/broken/log", "cannot be created"),
-    "no directory": ("dataDir={f}/new datadir.autocreate=false", "datadir.autocreate"),
-    "no data": ("db.autocreate=false", "db.autocreate"),
-    "Apache's data": ("dataDir={f}/apache", "zkd import"),
-    "other dataLogDir": ("dataDir={f}/tree", "whether dataLogDir has changed"),
-    "runtime directory": ("runtime.dir={f}/broken/run", "runtime directory"),
-    "foreign address": ("clientPortAddress=192.0.2.1", "cannot listen on clientPortAddress"),
-    "foreign server line": (MEMBER + "server.1=192.0.2.1:{port}:{other}", "192.0.2.1"),
-    "one port twice": (MEMBER + "clientPort={other}", "election port"),
-    "quorum TLS": (MEMBER + "sslQuorum=true", "ssl.quorum.keyStore.location"),
-    "quorum SASL": (MEMBER + "quorum.auth.enableSasl=true", "no other server"),
+    "SASL without users": (
+        "sessionRequireClientSASLAuth=true",
+        "sessionRequireClientSASLAuth sasl.users",
+    ),
+    "short session key": ("session.key={f}/broken", "weak_key broken"),
+    "open secret": ("session.key={f}/open", "files_exposed chmod"),
+    "log settings": ("log.config={f}/broken", "invalid_value broken"),
+    "log file": ("log.config={f}/log.yaml", "system_error broken/zkd.log"),
+    "file as dataDir": ("dataDir={f}/broken", "not_a_directory dataDir"),
+    "dataLogDir below a file": ("dataLogDir={f}/broken/log", "system_error broken/log"),
+    "no directory": (
+        "dataDir={f}/new datadir.autocreate=false",
+        "directory_missing datadir.autocreate",
+    ),
+    "no data": ("db.autocreate=false", "no_data db.autocreate"),
+    "Apache's data": ("dataDir={f}/apache", "apache_data import"),
+    "other dataLogDir": ("dataDir={f}/tree", "log_missing dataLogDir"),
+    "runtime directory": ("runtime.dir={f}/broken/run", "system_error runtime.dir"),
+    "foreign address": ("clientPortAddress=192.0.2.1", "invalid_address clientPortAddress"),
+    "foreign server line": (
+        MEMBER + "server.1=192.0.2.1:{port}:{other}",
+        "invalid_address server.1",
+    ),
+    "one port twice": (MEMBER + "clientPort={other}", "conflicting_keys clientPort server.1"),
+    "quorum TLS": (MEMBER + "sslQuorum=true", "missing_key ssl.quorum.keyStore.location"),
+    "quorum SASL": (MEMBER + "quorum.auth.enableSasl=true", "no_credentials --for-servers"),
 }
+"""The lines of each wrong configuration, and the code and the facts of its error."""
 STARTED = ("no key store", "rule", "quorum SASL")
 """The cases whose start is also run by `make test`."""
 
@@ -101,7 +112,8 @@ def test_the_check_names_the_one_error(name: str, files: Path, run_zkd: RunZkd) 
     server = configured(lines, files)
     before = set(files.rglob("*"))
     status, (error,) = findings(run_zkd, server, "error")
-    assert (status, expected in error) == (1, True), error
+    assert status == 1
+    assert_facts(error, *expected.split())
     assert set(files.rglob("*")) == before
 
 
@@ -113,7 +125,7 @@ def test_the_start_names_the_same_error(name: str, files: Path) -> None:
     with pytest.raises(ServerFailed):
         server.start()
     assert server.process.wait() == 2
-    assert expected in server.log.read_text().rpartition("\nzkd: ")[2]
+    assert_facts(server.log.read_text().rpartition("\nzkd: ")[2], *expected.split())
 
 
 def test_the_check_passes_beside_the_running_server(files: Path, run_zkd: RunZkd) -> None:

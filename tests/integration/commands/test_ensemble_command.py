@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import closing
 from pathlib import Path
 
@@ -25,7 +26,7 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
         status, text = run_zkd("ensemble", hosts)
         assert status == 0, text
         assert max(map(len, text.splitlines())) <= 80
-        assert "3 of 3 voters are serving: can tolerate 1 failure" in text
+        assert re.findall(r"\d+", text.splitlines()[-1]) == ["3", "3", "1"]
         lost = next(sid for sid in (1, 2, 3) if sid != leader)
         ensemble.kill(lost)
         status, text = run_zkd("ensemble", "status", "-s", hosts, "--json")

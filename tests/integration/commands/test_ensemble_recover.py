@@ -47,7 +47,7 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         assert run_zkd("ensemble", last.hosts)[0] == 0
         add_fourth(found, run_zkd)
         status, text = run_zkd("ensemble", last.hosts)
-        assert (status, "2 of 2 voters are serving" in text) == (0, True), text
+        assert (status, "2 of 2" in text) == (0, True), text
 
 
 def add_fourth(found: Members, run_zkd: RunZkd) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -18,6 +19,7 @@ from tests.harness import admin
 from tests.harness.admin import Api
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import codes_in
 from tests.harness.process_tree import still
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
@@ -156,13 +158,16 @@ def test_the_doctor_shows_all_members(
     three.all_serve()
     three.client(1).create("/shop", bytes(950))
     own = servers[1]
-    said = doctor_says(lambda said: said.count("tenant_near_limit") == 3, own.data_dir, "--json")
+    said = doctor_says(
+        lambda said: codes_in(said) == ["tenant_near_limit"] * 3, own.data_dir, "--json"
+    )
     found = json.JSONDecoder().raw_decode(said)[0]
     assert [one["server"] for one in found["servers"]] == [own.hosts]
     assert ([one["id"] for one in found["members"]], found["silent_members"]) == ([1, 2, 3], [])
 
     def once_each(said: str) -> bool:
-        return said.count("warning: The tenant shop uses 950") == 3 and "not answer" not in said
+        warnings = re.findall("warning: (?!.*HOST:PORT).*", said)
+        return len(warnings) == 3 and all("shop" in one and "950" in one for one in warnings)
 
     said = doctor_says(once_each, f"{own.hosts},{servers[2].hosts}")
     assert ("server 2:" in said, "server 3: serving, observer" in said) == (False, True)
@@ -172,7 +177,7 @@ def test_the_doctor_shows_all_members(
     lines += [f"dataDir={own.data_dir}", f"clientPort={own.port}", "initLimit=5", "syncLimit=5"]
     without_ports.write_text("\n".join([*lines, "clientPortAddress=127.0.0.1"]))
     said = doctor_says(once_each, without_ports)
-    assert ("server 1:" in said, "no trees" in said) == (False, True)
+    assert ("server 1:" in said, "HOST:PORT" in said) == (False, True)
 
 
 @pytest.mark.parametrize("frozen", ["peer", "admin"])
@@ -182,7 +187,7 @@ def test_a_frozen_member_is_waited_for_once(servers: dict[int, Server], frozen: 
         replies = asked(servers[1])
         assert replies.answers == {1: 1, 2: 2}
         (warning,) = replies.warnings()
-        assert all(term in warning for term in ("server 3 ", "stopped responding"))
+        assert all(term in warning for term in ("server 3 ", replies.silent[3].text))
     all_answer(servers[1])
 
 
@@ -199,7 +204,7 @@ def test_answers_continue_after_crashes_and_without_a_quorum(
     replies = until(lambda: (found := asked(servers[3])).silent[2].reason != "timeout" and found)
     assert (replies.answers, reasons(replies)) == ({1: 1, 3: 3}, {2: "unreachable"})
     assert replies.silent_json() == [{"id": 2, **replies.silent[2]._asdict()}]
-    lines = "server 1: not serving, looking", "server 2 did not answer: it cannot be reached"
+    lines = "server 1: not serving, looking", "warning: server 2 "
     doctor_says(lambda said: all(one in said for one in lines), servers[3].data_dir, status=1)
     servers[2]._settings["quorum.answers"] = "false"
     three.start(2)

@@ -128,12 +128,12 @@ def test_requests_takes_a_session_as_history_does(
 
 
 def test_doctor_alone_examines_the_server(
-    config: Path, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    server: Server, config: Path, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "profile").write_text(f"config={config}\n")
     monkeypatch.setenv("ZKD_PROFILE", str(tmp_path / "profile"))
     status, text = again(lambda: run_zkd("doctor"))
-    assert (status, "are correct" in text) == (0, True), text
+    assert (status, f"{server.data_dir}: " in text) == (0, True), text
     assert ": serving, standalone" in text
     status, text = run_zkd("doctor", f"127.0.0.1:{free_port()}")
     assert (status, "Connection refused" in text, "permissions" in text) == (1, True, False), text

@@ -140,7 +140,7 @@ def test_commands_find_the_service(
     with tarfile.open("all.tar.gz") as bundle:
         names = {Path(name).name for name in bundle.getnames()}
     assert {"zoo.cfg", "files.txt"} <= names
-    assert "no CONFIG" not in capsys.readouterr().out
+    assert "missing: configuration" not in capsys.readouterr().out
     assert not (tmp_path / "zkd-data").exists()
 
 

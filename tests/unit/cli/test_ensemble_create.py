@@ -9,16 +9,19 @@ import pwd
 import re
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.harness.errors import assert_error, assert_facts
 from tests.harness.plugins import PluginFolder
 from zkd import cli, testing
+from zkd.base.errors import OperatorError
 from zkd.base.sasl import users
 from zkd.config import load
 from zkd.config.tls import authority
 from zkd.config.tls.examine import names_of
+from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.diagnosis.config_check import loopback_findings
 from zkd.ops.ensemble.secured import installation, old_data, separation, texts
 from zkd.tree import acl
@@ -224,6 +227,18 @@ def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
     assert contents("etc") == before
     assert cli.main(["tls", "renew", "main"]) == 0
     assert "etc/server.pem" in run("install", member, "--start", "no")
+
+
+def test_a_server_that_exits_is_quoted_with_its_whole_error(run, member, monkeypatch):
+    def start_process(config, log, user):
+        error = OperatorError("WHAT", "WHERE", "see docs/repair.md", code="port_in_use")
+        log.write_text(f"{cli.explain(error)}\n")
+        return SimpleNamespace(pid=1, poll=lambda: 2)
+
+    monkeypatch.setattr(installation, "start_process", start_process)
+    monkeypatch.setattr(installation, "inquire", lambda address, *_: ServerStatus(address))
+    said = run("install", member, "--start", "background", status=2)
+    assert_error(said, "port_in_use", "WHAT", "WHERE", "docs/repair.md")
 
 
 def test_a_damaged_certificate_replaces_no_good_one(run, member):

@@ -36,7 +36,7 @@ from zkd.ops.apache.source import apply_log, counted, load_snapshot
 from zkd.ops.local.replaying import passing_damage
 from zkd.ops.snapshots.reading import opened_snapshot
 from zkd.plugins.trees import open_current, reading_tree, require_data
-from zkd.storage import identity
+from zkd.storage import database, identity
 from zkd.storage.apache.log_file import FOLDER, write_txn_log
 from zkd.storage.apache.snapshot_file import write_snapshot
 from zkd.storage.database import leaving_no_trace
@@ -122,6 +122,7 @@ def export_folders(
             f"the export could not be written: {getattr(error, 'strerror', None) or error}",
             str(getattr(error, "filename", None) or data_dir),
             "check the free disk space, and that this user can write there",
+            code=database.error_code(error),
         ) from error
     return exported
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.omitted import placeholder
 from zkd.base.system.files import replace_bytes
 from zkd.config.omission import Omission
@@ -31,7 +31,9 @@ def stored_paths(data_dir: Path) -> tuple[str, ...]:
         return ()
     except OSError as error:
         mend = "run this as the server's user, or as root"
-        raise OperatorError(f"cannot be read: {error.strerror}", str(file), mend) from error
+        raise OperatorError(
+            f"cannot be read: {error.strerror}", str(file), mend, code=system_code(error)
+        ) from error
 
 
 def store_paths(data_dir: Path, paths: tuple[str, ...]) -> None:

@@ -337,7 +337,12 @@ class ServerTimeline(Timeline):
                 if database.is_full(error)
                 else ""
             )
-            raise OperatorError(f"the tree cannot be copied: {error}", str(copy), mend) from error
+            raise OperatorError(
+                f"the tree cannot be copied: {error}",
+                str(copy),
+                mend,
+                code=database.error_code(error),
+            ) from error
         if tree.id != self.meta.id or tree.fuzzy_upto > tree.zxid:
             raise SnapshotUnavailable(
                 "the server is synchronising with its leader", str(source), "try again"

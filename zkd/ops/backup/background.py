@@ -19,6 +19,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.system.parent import die_with_parent
 from zkd.ops.archive.names import SnapshotFile
+from zkd.storage import database
 
 RETRY_S: Final = 2.0
 RETRY_MAX_S: Final = 600.0
@@ -94,4 +95,6 @@ def _run(send: Callable[[], SentSnapshots], results: Connection, parent: int) ->
     except OperatorError as error:
         results.send(error)
     except (OSError, apsw.Error) as error:
-        results.send(OperatorError(f"the snapshot cannot be made: {error}"))
+        results.send(
+            OperatorError(f"the snapshot cannot be made: {error}", code=database.error_code(error))
+        )

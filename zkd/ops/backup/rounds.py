@@ -13,7 +13,7 @@ from typing import Final
 
 import apsw
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.kinds import MINUTE
 from zkd.ops.backup import status
@@ -21,6 +21,7 @@ from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.job import BackupJob
 from zkd.ops.backup.sending import Round, Sender
 from zkd.ops.backup.state import BackupState, Locked, name_for
+from zkd.storage import database
 from zkd.telemetry.status.reasons import Reason
 
 RETRY_MAX_S: Final = 30.0
@@ -101,7 +102,7 @@ def _explained(error: OSError | apsw.Error, data_dir: Path) -> OperatorError:
     mend = "run this as the server's user, or as root"
     what = getattr(error, "strerror", None) or error
     mend = mend if isinstance(error, PermissionError) else ""
-    code = system_code(error) if isinstance(error, OSError) else ""
+    code = database.error_code(error)
     return OperatorError(f"the backup failed: {what}", where, mend, code=code)
 
 

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import ownership
 from zkd.base.system.files import open_descriptor, replacing, sync_folder
 from zkd.ops.archive.store import write_in_pieces
@@ -174,6 +174,7 @@ class BackupState:
                 f"a backup file cannot be written: {error.strerror}",
                 str(self.folder),
                 "dataDir needs free space for one snapshot",
+                code=system_code(error),
             ) from None
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute import txn
 from zkd.config.derived import storage_settings
 from zkd.ops.archive.lineage import last_of
@@ -119,7 +119,10 @@ def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, 
         except OSError as error:
             what = f"the scratch directory cannot be used: {error.strerror}"
             raise OperatorError(
-                what, str(scratch), "specify another directory with --scratch"
+                what,
+                str(scratch),
+                "specify another directory with --scratch",
+                code=system_code(error),
             ) from error
         except OperatorError:
             attempts -= 1

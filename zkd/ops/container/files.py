@@ -21,6 +21,7 @@ from zkd.ops.container import variables
 
 NAME = "zoo.cfg"
 HEADING = "# Written by `zkd container` from the environment at each start. Changes are lost.\n"
+"""The line by which a later start recognizes a generated file. This text never changes."""
 _MEMBERS = "# Members in the environment: "
 
 

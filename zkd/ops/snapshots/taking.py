@@ -34,7 +34,7 @@ from zkd.ops.archive.space import survey_of
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
-from zkd.storage import identity
+from zkd.storage import database, identity
 from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
 from zkd.storage.space.rule import STEP_MIN, divide
@@ -191,6 +191,7 @@ def _write(
             ownership.mend(path.parent)
             or "check that the directory exists, that this user can write to it, and that the disk "
             "is not full",
+            code=database.error_code(error),
         ) from error
     except Exception as error:
         raise OperatorError(

@@ -29,7 +29,7 @@ from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
-from zkd.storage import identity
+from zkd.storage import database, identity
 from zkd.storage.apache import log_file
 from zkd.storage.apache.conversion import write_tree_file
 from zkd.storage.apache.snapshot_file import is_snapshot, zxid_of
@@ -292,6 +292,7 @@ def writing(data_dir: Path) -> Iterator[None]:
             f"the restored files could not be written: {e}",
             str(data_dir),
             "check that the disk has free space and that this user can write there",
+            code=database.error_code(e),
         ) from e
 
 

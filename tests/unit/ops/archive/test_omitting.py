@@ -88,20 +88,32 @@ def test_the_root_covers_all_but_the_values_of_the_server():
 
 
 @pytest.mark.parametrize(
-    ("text", "problem"),
+    ("text", "wrong"),
     [
-        ("/a/*", "is a pattern"),
-        ("/a,/{b,c}", "is a pattern"),
-        ("secrets", "does not start with /"),
-        ('"/a"', "does not start with /"),
-        ("/a /b", "separate paths with commas"),
-        ("/a;/b", "separate paths with commas"),
-        ("/a # passwords", "contains a comment"),
-        ("/a/", "remove the last slash"),
-        ("/a/../b", "not a valid znode path"),
-        ("/zookeeper/quota", "the server's own values"),
+        ("/a/*", "/a/*"),
+        ("/a,/{b,c}", "/{b"),
+        ("secrets", "secrets"),
+        ('"/a"', '"/a"'),
+        ("/a /b", "/a /b"),
+        ("/a;/b", "/a;/b"),
+        ("/a # passwords", "/a # passwords"),
+        ("/a/", "/a/"),
+        ("/a/../b", "/a/../b"),
+        ("/zookeeper/quota", "/zookeeper/quota"),
     ],
 )
-def test_a_mistake_is_refused(text, problem):
-    with pytest.raises(ValueError, match=problem):
+def test_a_mistake_is_refused(text, wrong):
+    assert repr(wrong) in refusal_of(text)
+
+
+def test_each_kind_of_mistake_has_its_own_explanation():
+    kinds = [["/a/*", "/{b"], ["secrets", '"/a"'], ["/a /b", "/a;/b"], ["/a # b"], ["/a/"]]
+    kinds += [["/a/../b"], ["/zookeeper/quota"]]
+    said = [{refusal_of(text).replace(repr(text), "") for text in texts} for texts in kinds]
+    assert len(set.union(*said)) == sum(map(len, said)) == len(kinds)
+
+
+def refusal_of(text):
+    with pytest.raises(ValueError, match=r"\S") as refused:
         read_paths(text)
+    return str(refused.value)

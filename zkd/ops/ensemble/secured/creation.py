@@ -322,6 +322,7 @@ def next_steps(directory: Path, written: Written) -> Iterator[str]:
 
 _BEGIN: Final = "# Begin of the settings from `zkd ensemble create --settings`.\n"
 _END: Final = "# End of the settings from `zkd ensemble create --settings`.\n"
+"""The marks of the block in existing files. These texts never change."""
 _BLOCK: Final = re.compile(f"{re.escape(_BEGIN)}.*?{re.escape(_END)}", re.DOTALL)
 _OVERRIDDEN: Final = "#overridden: "
 _LOGIN_KEY: Final = re.compile(r"plugin\.auth\.([^.]+)\.")

@@ -216,7 +216,7 @@ def _finish(
     while not (own := asked(line)).status.usable:
         if process is not None and process.poll() is not None:
             log = member.data_dir / LOG_NAME
-            last = " ".join(read_text(log).splitlines()[-2:])
+            last = " ".join(read_text(log).splitlines()[-_ERROR_LINES:])
             raise OperatorError(f"the server exited: {last}", str(log))
         if own.waits:
             with ThreadPoolExecutor() as threads:
@@ -293,6 +293,8 @@ def set_first_acls(client: Client, users: Iterable[str]) -> Iterator[str]:
 # -- starting the server, with systemd or as a background process ----------------------------------
 
 LOG_NAME: Final = "zkd.log"
+_ERROR_LINES: Final = 5
+"""The lines of an error at the end of a log: what, where, remedy, code and manual page."""
 
 
 def has_systemd() -> bool:

@@ -19,6 +19,7 @@ from zkd.ops.ensemble.secured import names, texts
 
 _BEGIN: Final = "# Begin of the generated default ACLs. Override them outside this block."
 _END: Final = "# End of the generated default ACLs."
+"""The marks of the block in existing files. These texts never change."""
 _BLOCK: Final = re.compile(f"{re.escape(_BEGIN)}.*?{re.escape(_END)}", re.DOTALL)
 EMPTY_BLOCK: Final = f"{_BEGIN}\n{_END}\n\n"
 _NAME_MAX: Final = 48

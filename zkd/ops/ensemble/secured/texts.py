@@ -17,6 +17,7 @@ _TEMPLATE_HEAD = """\
 # server ID in place of {id} and its host in place of {host}. Delete the line of a removed member.
 
 """
+"""Existing templates are recognized by this text, so it never changes."""
 _SETTINGS = """\
 dataDir={data}
 tickTime=2000
