@@ -11,15 +11,16 @@ from contextlib import contextmanager
 from functools import wraps
 from typing import TYPE_CHECKING, Any
 
+from tests.harness.errors import codes_in
 from zkd.testing.throwaway import Server, ServerFailed
 
 if TYPE_CHECKING:
     import pytest
 
-_HELD = re.compile("Address already in use|is using this directory")
+_HELD = {"port_in_use", "directory_in_use"}
 """The server that the new one will replace may have the ports and the data."""
 _BY_STORAGE = re.compile(r"\bstorage\b.*process\.refused|process\.refused.*\bstorage\b")
-_DIRECTORIES = re.compile("autocreate|dataLogDir has changed|contains Apache ZooKeeper data")
+_DIRECTORIES = {"directory_missing", "no_data", "log_missing", "apache_data"}
 """All other refusals of storage concern the content of its files, which `zkd check` examines."""
 
 
@@ -29,9 +30,10 @@ def assert_check_fails(
     """`arguments` and `log` belong to a `zkd serve` that has ended. `options` are for its
     `subprocess.run`."""
     refusal = re.search(r"(?m)^zkd: .*(\n  .*)*\n?\Z", log)
-    if refusal is None or _HELD.search(refusal[0]):
+    codes = set(codes_in(refusal[0] if refusal else ""))
+    if refusal is None or codes & _HELD:
         return
-    if _BY_STORAGE.search(log) and not _DIRECTORIES.search(refusal[0]):
+    if _BY_STORAGE.search(log) and not codes & _DIRECTORIES:
         return
     file = [os.devnull] if arguments[0] == "--set" else []
     command = [*prefix, sys.executable, "-m", "zkd", "config", "check", "-q", *file, *arguments]

@@ -21,6 +21,7 @@ from zkd.zab.state import PeerState
 from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
+CUT_OFF: Final = "a quorum of voters has stopped sending heartbeats"
 DOUBLINGS: Final = 6
 """After repeated failures, the timeout of a liveness check doubles at most this many times."""
 
@@ -250,7 +251,7 @@ class Suspicion:
         Call this after `role.tick`."""
         state = self._state
         if isinstance(role, Leader) and role.over is None and role.broadcast.is_cut_off():
-            self._end(role, state.sid, "a quorum of voters has stopped sending heartbeats")
+            self._end(role, state.sid, CUT_OFF)
         elif isinstance(role, Learner) and (silence := self._silence(role)) is not None:
             if self._since_ms is None:
                 self._since_ms, self._agreed = state.now_ms, {}

@@ -74,6 +74,6 @@ def test_the_limit_of_acls_holds_within_one_list(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(snapshot_file, "ACLS_MAX", 1000)
     one_list = b"\0\0\0\1" + bytes(8) + acls.encode([(1, "world", "anyone")] * 1000)
     source = snapshot_file.SummingReader(io.BytesIO(one_list), "snapshot")
-    with pytest.raises(snapshot_file.FormatError, match="more than 1000 bytes of ACLs"):
+    with pytest.raises(snapshot_file.FormatError, match=r"1000 bytes.*ACL"):
         snapshot_file.read_acls(source)
     assert source.offset < 1100

@@ -107,7 +107,7 @@ class Guarantees:
 
     def puts_aside(self, node: Node, reason: str) -> None:
         """A leader that was just upgraded has no ID, and cannot be told from a foreign volume."""
-        upgraded = "no ensemble ID" in reason and self.group.counts["upgrades"] > 0
+        upgraded = "ensemble ID" in reason and self.group.counts["upgrades"] > 0
         what = f"{node.sid} puts data aside, and no volume was rolled back"
         self._demand(upgraded, "history", what)
         self.group.count("put aside")

@@ -19,6 +19,7 @@ from tests.faults.zab.network import Conn, Item
 from tests.faults.zab.resuming_front import ResumingFront
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Kind, Packet, differs
+from zkd.zab import failure_detection
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
@@ -339,9 +340,9 @@ class Node:
             group.log(self.sid, "warns", output.text)
             if "takes over" in output.text:
                 group.count("hand-overs")
-            elif "does not hear the leader" in output.text:
+            elif output.role_over == failure_detection.REASON:
                 group.count("silent leaders left")
-            elif "stopped sending heartbeats" in output.text:
+            elif output.role_over == failure_detection.CUT_OFF:
                 group.count("leaders cut off")
         else:
             self._send(output)

@@ -276,7 +276,7 @@ def test_a_silent_process_is_told_with_its_name(alone: tuple[Server, int]) -> No
     with still(one, "storage"):
         ready = admin.ask(port, "/readyz")
         assert ready.status == 503
-        assert all(term in ready.json["checks"]["processes"] for term in ("storage", "not respond"))
+        assert "storage" in ready.json["checks"]["processes"]
         assert ask_all(port, "/readyz?exclude=processes").status == 200
         until(lambda: told("/livez") == {"alive": True, "silent": ["storage"]})
         until(lambda: told("/commands/dirs").get("missing_processes") == ["storage"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 import threading
 import time
@@ -54,7 +55,7 @@ def test_nothing_is_lost_when_the_admin_process_is_killed_under_load() -> None:
             writer.join()
         client.create("/app/end")
         reading.join(100)
-        assert "were lost" not in one.log.read_text()
+        assert not re.search("WARNING .*zkd_change_stream", one.log.read_text())
     wanted = {f"/app/{n}-{m}" for n in range(WRITERS) for m in range(EACH)}
     assert set(found) == wanted | {"/app", "/app/end"}
     assert len(found) == len(set(found)), "each transaction once: its id is remembered"
@@ -134,7 +135,7 @@ def test_a_restore_is_a_gap() -> None:
         client.stop()
         restored = ask(port, "/commands/restore", method="POST", authorization="ip", body=taken)
         assert restored.status == 200
-        until(lambda: "history was replaced" in one.log.read_text())
+        until(lambda: re.search("WARNING .*history", one.log.read_text()))
         one.client().create("/c")
         listener = Listener(port, "/changes?after=0")
         name, data = next(iter(listener.events()))

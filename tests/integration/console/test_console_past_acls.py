@@ -82,7 +82,7 @@ def test_the_history_says_that_it_begins_with_a_restore(run_zkd: RunZkd, tmp_pat
     assert run_zkd("restore", "--data", data, "--at", zxid, "--replace")[0] == 0
     with server(ON | {"dataDir": data}) as one:
         (note,) = notes()
-        assert all(term in str(note) for term in ("a restore", "zkd history"))
+        assert all(term in str(note) for term in ("restore", "zkd history"))
         assert "setData" in run_zkd("history", "/app", data)[1]
 
 

@@ -11,6 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.security import ACL, make_acl, make_digest_acl, make_digest_acl_credential
 
 from tests.harness.admin import ON, Api, port_of
+from tests.harness.errors import assert_facts
 from tests.harness.waiting import until
 from zkd.server.admin.console import visibility
 from zkd.storage.treefile.reader import open_tree
@@ -184,8 +185,8 @@ def test_a_deletion_says_why_it_cannot_be_undone(api: dict[str, Api], ops: Kazoo
         ops.create(f"/teams/a/{name}", b"value", acl("ann"))
     assert obstacles("plain") == obstacles("sealed") == ""
     ops.set_acls("/teams/a/sealed", acl("ann", "dr"))
-    assert "create permission on /teams/a/sealed" in obstacles("sealed")
-    assert "create permission on /teams/a/sealed" in obstacles("sealed/child")
+    assert_facts(obstacles("sealed"), "create", "/teams/a/sealed")
+    assert_facts(obstacles("sealed/child"), "create", "/teams/a/sealed")
     assert "history.omit" in obstacles("keys")
     for number in range(19):
         ops.create(f"/teams/a/large/{number}", acl=acl("ann"))

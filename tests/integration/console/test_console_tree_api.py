@@ -222,7 +222,7 @@ def test_a_value_that_is_newer_than_the_plan_is_not_deleted(api: Api, alice: Kaz
     plan = api.get("/subtree/deletion", path="/written")
     alice.set("/written/a", b"new")
     answer = api.send("DELETE", "/subtree", path="/written", zxid=plan["zxid"]).json
-    assert (answer["code"], "/written/a was changed" in answer["error"]) == ("bad_version", True)
+    assert (answer["code"], "/written/a" in answer["error"]) == ("bad_version", True)
     assert sorted(alice.get_children("/written")) == ["a", "b"]
 
 

@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import timelines
 from zkd.storage import identity
+from zkd.telemetry.status.reasons import REASON, reasons_in
 from zkd.testing.throwaway import Server
 
 
@@ -41,8 +43,13 @@ def create(server, path, flags=0):
     return last_zxid(server.port)
 
 
-def says(server, words):
-    until(lambda: words in four_letters(server.port, "srvr"))
+def says(server, code, *facts):
+    def has_said():
+        srvr = four_letters(server.port, "srvr")
+        texts = [reason.text for reason in reasons_in(srvr, REASON) if reason.code == code]
+        return any(all(fact in text for fact in facts) for text in texts)
+
+    until(has_said)
 
 
 def ids(ensemble):
@@ -77,7 +84,7 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
         copy_data(tmp_path / "copy", two.data_dir)
         ensemble.start(2, 3)
         finder = two if kinds == 3 else three
-        says(finder, "Start server 1.")
+        says(finder, "empty_member", "server 1")
         says(three, "server 2 has")
         assert "member.rolled_back sid=2" in finder.log.read_text()
         ensemble.start(1)
@@ -105,7 +112,7 @@ def test_an_observer_is_the_only_witness_of_old_disks(tmp_path):
         for _ in range(5):  # the observer dials only every two seconds
             copy_data(tmp_path / "copy", two.data_dir)
             ensemble.start(2)
-            says(two, "Start server 1.")
+            says(two, "empty_member", "server 1")
             two.stop()
 
 
@@ -144,8 +151,8 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
         one.stop(), two.stop()
         wipe(two, 2)
         ensemble.start(2, 3)
-        says(two, "Start server 1.")
-        says(three, "Start server 1.")
+        says(two, "empty_member", "server 1")
+        says(three, "empty_member", "server 1")
         ensemble.start(1)
         ensemble.all_serve()
         assert all("/new" in seen(server.port) for server in ensemble.servers.values())
@@ -158,7 +165,7 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
             server.stop()
         copy_data(foreign.data_dir, three.data_dir)
         ensemble.start()
-        says(three, f"the data of server 1 belongs to ensemble {own}")
+        says(three, "other_ensemble", "server 1", str(own))
         until(lambda: {mode(one.port), mode(two.port)} == {"leader", "follower"})
         assert {"/new", "/foreign"} & set(seen(one.port)) == {"/new"}
         until(lambda: "member.other_ensemble sid=3" in one.log.read_text())
@@ -199,14 +206,14 @@ def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
         assert "/lost" not in seen(one.port)
         assert metric(one.port, "zkd_rescued_trees") == 1
         assert (
-            "moved aside"
+            "rescued-"
             in json.loads(zkd("status", one.hosts, "--json"))["servers"][0]["problems"][0]
         )
         (line,) = [one for one in one.log.read_text().splitlines() if "data_put_aside" in one]
         command = re.search(r"`zkd (restore .*?)`", line)[1]
         zkd(*command.replace("CONFIG", str(config_of(one))).split())
         assert all("/lost" in seen(server.port) for server in ensemble.servers.values())
-        shutil.rmtree(re.search(r"then remove ([^\s\"]+)", line)[1])
+        shutil.rmtree(Path(re.search(r" kept=(\S+)", line)[1]).parent)
         assert metric(one.port, "zkd_rescued_trees") == 0
 
 
@@ -236,7 +243,7 @@ def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
         assert identity.read(one.data_dir).former == (before,)
         ensemble.start(2, 3)
         for old in (two, three):
-            says(old, "Server 1 was restored or recovered")
+            says(old, "other_ensemble", "Server 1", "restored")
         until(lambda: "member.other_ensemble sid=2" in one.log.read_text())
 
 
@@ -251,7 +258,7 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
             copy_data(one.data_dir, copy.data_dir)
             ensemble.start(1)
             copy.start()
-            says(copy, "`zkd ensemble fork CONFIG`")
+            says(copy, "old_members_absent", "`zkd ensemble fork CONFIG`")
             copy.stop()
             assert "ensemble fork" in zkd("ensemble", "recover", config_of(copy), "--yes", status=2)
             assert original in zkd("ensemble", "fork", config_of(copy))
@@ -281,7 +288,7 @@ def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
             copy_data(server.data_dir, new.servers[sid + 100].data_dir)
         new.start()
         for server in new.servers.values():
-            says(server, "and includes the servers 1, 2, 3")
+            says(server, "old_members_absent", "1, 2, 3")
         for server in new.servers.values():
             server.stop()
             zkd("ensemble", "fork", config_of(server))
@@ -319,7 +326,7 @@ def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
         grown.start(2, 3)
         grown.all_serve()
         grown.start(1)
-        says(one, "stop the server that has the wrong data")
+        says(one, "other_ensemble", "--empty")
         for sid in (2, 3):
             grown.servers[sid].stop()
         for sid in (2, 3):

@@ -198,7 +198,7 @@ def test_a_successor_whose_quorum_port_is_blocked_costs_no_role() -> None:
         successor = leader % 3 + 1
         members.taps.blocked.add(successor)
         ends = {sid: len(one.log.read_text()) for sid, one in members.servers.items()}
-        with pytest.raises(OperatorError, match=f"no majority .*quorum port .*server {successor}"):
+        with pytest.raises(OperatorError, match=f"majority .*quorum port .*server {successor}"):
             move(members, successor)
         for sid, end in ends.items():
             assert "member.role" not in members.servers[sid].log.read_text()[end:]

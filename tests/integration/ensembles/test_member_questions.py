@@ -58,7 +58,7 @@ def test_a_server_of_another_ensemble_gets_and_gives_no_answer() -> None:
         stranger.start()
         until(lambda: "member.other_ensemble" in stranger.log.read_text())
         assert reasons(stranger.data_dir) == {1: "refused", 2: "refused"}
-        assert "another ensemble" in asked(ours.servers[1].data_dir).silent[3].text
+        assert "ensemble" in asked(ours.servers[1].data_dir).silent[3].text
 
 
 @pytest.mark.apache

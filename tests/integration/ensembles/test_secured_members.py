@@ -105,9 +105,9 @@ def test_all_members_are_restarted_and_the_leader_is_moved(ensemble):
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [
-        ("host", "its certificate is valid for 192.0.2.4, which matches neither 127.0.0.1 nor"),
-        ("ca", "its ssl.quorum.trustStore may lack the CA of this server"),
-        ("login", "it rejected this server's credentials"),
+        ("host", "192.0.2.4"),
+        ("ca", "ssl.quorum.trustStore"),
+        ("login", "credentials"),
     ],
 )
 def test_a_refused_server_says_why(ensemble, tmp_path, fault, reason):
@@ -128,8 +128,12 @@ def test_a_refused_server_says_why(ensemble, tmp_path, fault, reason):
 
     def error():
         said = ensemble.run("status", ensemble.address(4), "--json", status=1)
-        return json.loads(said)["servers"][0]["error"]
+        return json.loads(said)["servers"][0]
 
-    until(lambda: reason in error(), 60, error)
+    until(
+        lambda: (seen := error()).get("code") == "member_rejected" and reason in seen["error"],
+        60,
+        error,
+    )
     log = (ensemble.data(4) / "zkd.log").read_text().splitlines()
     assert any("election.rejected" in line and reason in line for line in log)

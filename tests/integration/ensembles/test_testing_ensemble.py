@@ -103,7 +103,7 @@ def test_a_chosen_port_that_is_taken_is_reported() -> None:
 
 
 def test_each_member_needs_a_port_of_its_own() -> None:
-    with pytest.raises(ValueError, match="3 members need 3 different ports"):
+    with pytest.raises(ValueError, match=r"\b3\b.*ports"):
         zkd.testing.ensemble(2, observers=1, ports=[2181, 2181, 2182])
 
 

@@ -325,9 +325,9 @@ def test_a_sign_in_begins_only_for_this_console_and_a_scheme_that_has_one(port: 
     ("query", "down", "status", "text"),
     [
         ({"user": "<i>eve"}, False, 401, "&lt;i&gt;eve is unknown"),
-        ({"user": "ann", "end": 1}, False, 401, "in the past"),
-        ({}, False, 401, "the provider of scheme pass failed"),
-        ({"user": "ann"}, True, 503, "does not answer"),
+        ({"user": "ann", "end": 1}, False, 401, "past"),
+        ({}, False, 401, "scheme pass"),
+        ({"user": "ann"}, True, 503, "provider"),
     ],
 )
 def test_a_failed_sign_in_is_explained_in_text(

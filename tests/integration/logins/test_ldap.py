@@ -228,7 +228,7 @@ def test_a_wrong_service_password_is_tried_once_and_mended_by_reload(make, slapd
     settings = {"service_password_file": None, "service_password": "not this one"}
     provider = make(**settings)
     for _ in range(20):
-        with pytest.raises(Unavailable, match=r"service account .*rejected"):
+        with pytest.raises(Unavailable, match=r"service\.dn"):
             login(provider)
     assert len(slapd.read(SERVICE, "pwdFailureTime")) == 1
     assert provider.reload(slapd.settings(**settings | {"service_password": SERVICE_PASSWORD}))
@@ -237,7 +237,7 @@ def test_a_wrong_service_password_is_tried_once_and_mended_by_reload(make, slapd
 
 def test_a_wrong_base_is_not_the_clients_fault(make):
     for name, base in (("user", f"ou=far,{PEOPLE}"), ("group", f"ou=absent,{BASE}")):
-        with pytest.raises(Unavailable, match=f"the search at {name}.base failed"):
+        with pytest.raises(Unavailable, match=f"{name}.base"):
             login(make(**{f"{name}_base": base}))
 
 

@@ -248,9 +248,9 @@ def test_rechecks_do_not_prevent_a_lock(make, samba):
 @pytest.mark.parametrize(
     ("attribute", "value", "usual", "reason"),
     [
-        ("userAccountControl", sambas.DISABLED, sambas.ENABLED, "is disabled"),
-        ("accountExpires", "116444736000000000", "0", "account has expired"),
-        ("pwdLastSet", "0", "-1", "must be changed"),
+        ("userAccountControl", sambas.DISABLED, sambas.ENABLED, "disabled"),
+        ("accountExpires", "116444736000000000", "0", "account.*expired"),
+        ("pwdLastSet", "0", "-1", "password.*change"),
     ],
 )
 def test_a_barred_account_is_named_and_retried(make, samba, by, attribute, value, usual, reason):

@@ -260,14 +260,14 @@ def test_a_sink_that_blocks_and_one_that_raises_hold_up_nobody(plugins: PluginFo
         client = server.client()
         for number in range(20):
             client.create(f"/n{number}")
-        until(lambda: "raised an exception in write" in server.log.read_text())
+        until(lambda: re.search(r"audit\.bad .*\bwrite\b", server.log.read_text()))
         began = time.monotonic()
         server.stop()
         assert time.monotonic() - began < 10
         told = server.log.read_text()
-        assert re.search(r"audit\.bad \(acme-audit-bad 1\.0\) raised .*in write", told)
+        assert re.search(r"audit\.bad \(acme-audit-bad 1\.0\) .*\bwrite\b", told)
         assert "the disk of the auditors is full" in told
-        assert re.search("sink blocks .*not stop", told)
+        assert re.search(r"sink blocks\b.*stop", told)
 
 
 def test_a_sink_that_is_missing_is_said_and_clients_are_served() -> None:

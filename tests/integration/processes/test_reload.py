@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
+from tests.harness.errors import codes_in
 from tests.harness.process_tree import processes
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -120,7 +121,7 @@ def test_what_needs_a_restart_is_told_and_a_fault_changes_nothing(served: Served
     served.write(tickTime="soon", maxClientCnxns="1")
     assert "tickTime" in served.reload("reload.refused")
     served.path.unlink()
-    assert "cannot be read" in served.reload("reload.refused")
+    assert codes_in(served.reload("reload.refused")) == ["not_found"]
     clients = [wire.Client(served.port) for _ in range(2)]
     until(lambda: refused(served))
     assert clients[0].call(wire.CREATE, wire.create("/n", b"", wire.OPEN, 0))[0] == 0

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import codes_in
 from tests.harness.process_tree import descendants, wait_gone
 from tests.harness.refusals import assert_check_fails
 from tests.harness.waiting import until
@@ -110,7 +111,7 @@ def test_a_second_server_leaves_the_sockets_of_the_first(tmp_path: Path) -> None
         command += ["--set", f"runtime.dir={tmp_path / 'run'}"]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode == 2
-        assert "another zkd server" in done.stderr
+        assert codes_in(done.stderr)[-1] == "directory_in_use"
         assert before <= set((tmp_path / "run").iterdir())
         assert (server.data_dir / "runtime.dir").exists()
 
@@ -168,7 +169,7 @@ def refused(arguments: Sequence[str], user: int) -> tuple[str, str, str]:
     )  # fmt: skip
     assert done.returncode == 2, done.stderr
     assert_check_fails(command[4:], done.stderr, user=user, group=user, extra_groups=[], env={})
-    what, where, mend = done.stderr.splitlines()
+    what, where, mend = (line for line in done.stderr.splitlines() if not codes_in(line))
     return (
         what.removeprefix("zkd: "),
         where.removeprefix("  where: "),
@@ -181,8 +182,8 @@ def test_a_folder_without_rights_is_one_clear_message(place: Path, stranger: int
     data = place / "data"
     data.mkdir(0o700)
     what, where, mend = refused(["--set", f"dataDir={data}"], stranger)
-    assert (what.endswith("permission on dataDir"), where) == (True, str(data))
-    assert mend.endswith(f"root; run as root: chown -R {stranger}:{stranger} {data}")
+    assert ("dataDir" in what.split(), where) == (True, str(data))
+    assert mend.endswith(f": chown -R {stranger}:{stranger} {data}")
 
     below = ["--set", f"dataDir={data}/below"]
     _, where, mend = refused(below, stranger)
@@ -199,7 +200,7 @@ def test_a_folder_without_rights_is_one_clear_message(place: Path, stranger: int
     os.chown(own, stranger, stranger)
     separate = ["--set", f"dataDir={own}", "--set", f"dataLogDir={data}"]
     what, where, _ = refused(separate, stranger)
-    assert (what.endswith("permission on dataLogDir"), where) == (True, str(data))
+    assert ("dataLogDir" in what.split(), where) == (True, str(data))
 
 
 @pytest.mark.slow("repetitions")
@@ -224,8 +225,8 @@ def test_files_without_rights_are_one_clear_message(place: Path, stranger: int) 
     secret.chmod(0o600)
     for key in ("session.key", "sasl.keytab", "sasl.users", "java.security.auth.login.config"):
         what, where, mend = refused([*arguments, "--set", f"{key}={secret}"], stranger)
-        assert ("cannot read" in what, key in what.split(), where) == (True, True, str(secret))
-        assert mend.endswith(f"root; run as root: chown {stranger}:{stranger} {secret}")
+        assert (key in what.split(), where) == (True, str(secret))
+        assert mend.endswith(f": chown {stranger}:{stranger} {secret}")
     (data / "myid").write_text("1")
     (data / "myid").chmod(0o600)
     member = ["--set", "server.1=127.0.0.1:1:2", "--set", "server.2=127.0.0.1:3:4"]

@@ -75,7 +75,7 @@ def test_a_member_keeps_what_a_majority_of_empty_servers_lacks(
     ensemble.start(1, 2)
     ensemble.all_serve()
     ensemble.start(3)
-    until(lambda: "has the wrong data" in four_letters(ensemble.servers[3].port, "srvr"))
+    until(lambda: "Code: other_ensemble" in four_letters(ensemble.servers[3].port, "srvr"))
     for sid in (1, 2):
         ensemble.kill(sid)
         wipe(ensemble.servers[sid], sid)

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.errors import assert_facts
 from tests.harness.scripted_peer import LIMIT_S, Member, Tree
 from tests.harness.waiting import until
 from zkd.base.bus.messages import (
@@ -173,7 +174,7 @@ def test_a_log_that_lost_its_end_says_so_until_a_snapshot_has_come(
     member.start("storage")
     durable, _, _, _, why, committed = member.open()
     assert (durable, committed) == (7, 0)
-    assert "0xa was durable" in why
+    assert_facts(why, "0x7", "0xa")
     member.order(InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8)
     member.expect(InstalledMessage)
     assert member.open() == (SNAP + 3, 2, 8, 8, "", SNAP)

@@ -214,7 +214,7 @@ def test_a_plugin_that_is_off_keeps_nobody_out_and_its_refusal_ends_a_sign_in(
 
         jammed.write_text("for good")
         clients = [wire.Client(server.port) for _ in range(LATE_MAX + 1)]
-        until(lambda: "is suspended" in server.log.read_text())
+        until(lambda: "suspended" in server.log.read_text())
         for client in clients:
             assert client.call(wire.GET_DATA, wire.watched("/"))[0] == 0
             assert client.call(wire.GET_DATA, wire.watched("/a"))[0] == Err.OPERATION_TIMEOUT

@@ -94,7 +94,7 @@ def test_a_folder_that_is_wrong_already(folder: Path, capsys: pytest.CaptureFixt
     capsys.readouterr()
     with as_nobody():
         assert main(["snapshot", str(config)]) == 2
-    assert f"as root: chown -R nobody: {data}/snapshots\n" in capsys.readouterr().err
+    assert f": chown -R nobody: {data}/snapshots\n" in capsys.readouterr().err
     assert main(["snapshot", str(config)]) == 0
     with as_nobody():
         assert main(["snapshot", str(config)]) == 0

@@ -62,7 +62,7 @@ def test_a_server_whose_files_everybody_may_read_does_not_start(name: str) -> No
         opened = server.data_dir / name
         for path, rights in ((server.folder, 0o755), (server.data_dir, 0o755), (opened, 0o644)):
             path.chmod(rights)
-        with pytest.raises(ServerFailed, match=r"any user .*can read") as refused:
+        with pytest.raises(ServerFailed, match="code: files_exposed") as refused:
             server.start()
         assert str(opened) in str(refused.value)
         (mend,) = (line for line in str(refused.value).splitlines() if "to fix it" in line)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -58,7 +59,7 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
         client = ensemble.client(1, 2)
         client.create("/a", b"1")
         log = ensemble.servers[3].log
-        until(lambda: "rejected this server's credentials" in log.read_text())
+        until(lambda: re.search("election.rejected .*credentials", log.read_text()))
         assert ensemble.modes().get(3, "") == ""
         users.write(wrong, users.document(users_file))  # read again by itself
         until(lambda: ensemble.modes().get(3) in ("follower", "leader"))

@@ -12,6 +12,7 @@ from cryptography import x509
 from tests.harness.certificates import Authority, by_openssl, root
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import assert_facts
 from tests.harness.secured import SCRAPE, zkd
 from tests.harness.servers import Server, free_port
 from tests.harness.stranger import exchange
@@ -127,9 +128,11 @@ def test_the_checks_report_a_missing_and_an_expiring_list(tmp_path, command):
     keys = {"dataDir": tmp_path, "secureClientPort": free_port(), "ssl.crl": "true"}
     keys |= stores(ca.issue("server"), ca.trusted, "ssl.") | {"admin.enableServer": "false"}
     file.write_text("".join(f"{key}={value}\n" for key, value in keys.items()))
-    assert "no revocation list of CN=Test CA" in zkd(command, "check", file, status=1)
+    assert_facts(
+        zkd(command, "check", file, "--json", status=1), "no_revocation_list", "CN=Test CA"
+    )
     append(ca.trusted, ca.revoke(age_days=9))
-    assert "list of CN=Test CA expires" in zkd(command, "check", file)
+    assert_facts(zkd(command, "check", file, "--json"), "expires_soon", "CN=Test CA")
 
 
 @pytest.mark.slow("repetitions")

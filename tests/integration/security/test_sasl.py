@@ -302,5 +302,5 @@ def test_the_java_client(realm: Realm, users_file: Path, tmp_path: Path, mechani
 
 @pytest.mark.slow("repetitions")
 def test_a_key_table_that_is_not_there_stops_the_start(realm: Realm) -> None:
-    with pytest.raises(ServerFailed, match="no Kerberos credentials"):
+    with pytest.raises(ServerFailed, match="code: no_credentials"):
         testing.server({"sasl.keytab": realm.folder / "missing"}).__enter__()

@@ -86,7 +86,7 @@ def test_a_server_on_the_copy_leaves_the_original_alone(
     sockets = Path((original.data_dir / "runtime.dir").read_text().strip())
     before = set(sockets.iterdir())
     data = tmp_path / "copy"
-    refused = pytest.raises(ServerFailed, match="different dataDir")
+    refused = pytest.raises(ServerFailed, match=r"(?s)runtime\.dir.*code: directory_in_use")
     with refused, testing.server({"dataDir": data, "runtime.dir": sockets}):
         pass
     with testing.server({"dataDir": data, "clientPort": free_port()}) as second:

@@ -25,6 +25,7 @@ import pytest
 from kazoo.exceptions import DataInconsistency, RolledBackError
 
 from tests.harness import process_tree, wire
+from tests.harness.errors import assert_facts, codes_in
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
@@ -140,13 +141,14 @@ def find(path: Path, text: bytes) -> int:
     return at
 
 
-def refusal(data: Path) -> str:
+def refusal(data: Path, code: str) -> str:
     """What a server says that refuses to start with these files."""
     with pytest.raises(ServerFailed) as failed, testing.server({**SETTINGS, "dataDir": str(data)}):
         pass
     text = str(failed.value)
     assert "Traceback" not in text
     assert "to fix it: " in text
+    assert codes_in(text)[-1] == code
     return text
 
 
@@ -190,8 +192,7 @@ def test_a_bit_flipped_in_the_logs_wal(image: Image, run_zkd: RunZkd, part: floa
     data = image.copy()
     frames = (image.wal_end - 32) // FRAME
     flip(data / "transactions.db-wal", 32 + (int(frames * part) - 1) * FRAME + 200)
-    text = refusal(data)
-    assert "was durable" in text
+    text = refusal(data, "log_behind")
     assert "`zkd check --accept-log-end`" in text
     status, told = run_zkd("check", "--data", data)
     assert status == 1
@@ -209,7 +210,7 @@ def test_rows_missing_at_the_end(image: Image, run_zkd: RunZkd) -> None:
     db = apsw.Connection(str(data / "transactions.db"))
     db.execute("DELETE FROM txn WHERE zxid > ?", (image.last - 10,))
     db.close()
-    assert "was durable" in refusal(data)
+    refusal(data, "log_behind")
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 0
     assert f"given up: every transaction after {image.last - 10:#x}" in text
@@ -238,8 +239,8 @@ def test_a_bit_flipped_in_the_logs_main_file_above_the_tree(image: Image, run_zk
     db.close()
     bad = f"/n{FIRST + 20:03d}"
     flip(data / "transactions.db", find(data / "transactions.db", bad.encode()) + 10)
-    text = refusal(data)
-    assert "checksum of transaction" in text
+    text = refusal(data, "log_behind")
+    assert "checksum" in text
     assert "`zkd check --accept-log-end`" in text
     status, told = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 0
@@ -254,7 +255,7 @@ def test_a_bit_flipped_in_what_the_tree_holds_already(image: Image, run_zkd: Run
     flip(data / "transactions.db", find(data / "transactions.db", b"/n010") + 10)
     status, text = run_zkd("check", "--data", data)
     assert status == 1
-    assert "tree already contains" in text
+    assert "old_log_corrupt" in run_zkd("check", "--data", data, "--json")[1]
     whole = image.expected(image.last)
     assert contents(data) == whole
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
@@ -268,13 +269,12 @@ def test_a_log_that_is_no_database_any_more(image: Image, run_zkd: RunZkd) -> No
     data = image.copy()
     (data / "transactions.db-wal").unlink()
     flip(data / "transactions.db", 3)
-    text = refusal(data)
-    assert "file is damaged" in text
+    text = refusal(data, "file_damaged")
     assert "`zkd restore SNAPSHOT --replace`" in text
     assert run_zkd("check", "--data", data)[0] == 1
     status, text = run_zkd("restore", image.snapshot, "--data", data)
     assert status == 2
-    assert "contains server data" in text
+    assert codes_in(text) == ["data_exists"]
     status, text = run_zkd("restore", data / "tree-1.db", "--data", data, "--replace")
     assert status == 0, text
     assert contents(data) == image.expected(image.first_end)
@@ -283,9 +283,8 @@ def test_a_log_that_is_no_database_any_more(image: Image, run_zkd: RunZkd) -> No
 def test_a_bit_flipped_in_the_tree(image: Image, run_zkd: RunZkd) -> None:
     data = image.copy()
     flip(data / "tree-1.db", 2 * 4096 + 3)  # the root of `node`, behind the pointer map
-    text = refusal(data)
-    assert "the data of / cannot be read" in text
-    assert re.search("`zkd check` .*damaged data", text)
+    text = refusal(data, "row_damaged")
+    assert_facts(text, " / ", "`zkd check`")
     status, text = run_zkd("check", "--data", data)
     assert status == 1
     assert f"{data}/tree-1.db: " in text
@@ -304,7 +303,7 @@ def test_a_bit_flipped_in_a_znodes_data_is_found_by_check(image: Image, run_zkd:
     assert "digest: stored" in text
     status, text = run_zkd("restore", data / "tree-1.db", "--data", data, "--replace")
     assert status == 2
-    assert "is damaged" in text
+    assert codes_in(text) == ["snapshot_damaged"]
     assert run_zkd("restore", image.snapshot, "--data", data, "--keep-log")[0] == 0
     assert contents(data) == image.expected(image.last)
 
@@ -357,7 +356,7 @@ def test_a_damaged_row_is_refused_to_whoever_asks_and_nobody_else_is_disturbed(
         other.create("/goes-on", ephemeral=True)
         assert server.pids() == pids
         told = [line for line in server.log.read_text().splitlines() if "tree.damaged" in line]
-        assert any(f"the data of {path} does not match" in line for line in told)
+        assert any(path in line and codes_in(line) == ["row_damaged"] for line in told)
         assert any("tree-1.db" in line and "`zkd check`" in line for line in told)
 
 
@@ -401,7 +400,7 @@ def test_without_its_mark_a_log_is_taken_as_it_is_and_that_is_said(image: Image)
     log: list[str] = []
     assert contents(data, log) == image.expected(image.last)
     assert "storage.note" in log[0]
-    assert re.search(r"transactions\.mark .*no valid", log[0])
+    assert "transactions.mark" in log[0]
 
 
 @pytest.mark.slow("repetitions")
@@ -409,7 +408,7 @@ def test_a_tree_without_its_log_is_not_hidden_by_a_new_one(image: Image, run_zkd
     data = image.copy()
     for path in data.glob("transactions.*"):
         path.unlink()
-    assert re.search(r"tree-1\.db.* no transactions\.db", refusal(data))
+    assert_facts(refusal(data, "log_missing"), "tree-1.db", "transactions.db")
     assert run_zkd("restore", image.snapshot, "--data", data, "--replace")[0] == 0
     assert contents(data) == image.expected(image.first_end)
 
@@ -418,7 +417,7 @@ def test_the_tree_and_the_logs_end_damaged_at_once(image: Image, run_zkd: RunZkd
     data = image.copy()
     flip(data / "tree-1.db", 4096 + 3)
     flip(data / "transactions.db-wal", image.wal_end - FRAME + 200)
-    assert "`zkd check --accept-log-end`" in refusal(data)
+    assert "`zkd check --accept-log-end`" in refusal(data, "log_behind")
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 2
     assert "--keep-log" in text, "the tree must be mended first"
@@ -457,7 +456,7 @@ def test_a_snapshot_of_another_server_does_not_go_with_the_log(
     reader.close()
     status, text = run_zkd("restore", foreign, "--data", data, "--keep-log")
     assert status == 2
-    assert "cannot be identified" in text
+    assert codes_in(text) == ["other_history"]
     assert contents(data) == image.expected(image.last), "nothing was changed"
 
 

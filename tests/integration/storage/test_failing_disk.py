@@ -20,6 +20,7 @@ from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutEr
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
+from tests.harness.errors import codes_in
 from tests.harness.process_tree import still
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
@@ -154,7 +155,7 @@ def test_storage_that_cannot_start_again_is_waited_for_while_reads_go_on(folder:
             time.sleep(0.05)
         witness.lives()
         log = server.log.read_text()
-        assert "was durable" in log
+        assert "log_behind" in codes_in(log)
         assert "`zkd check --accept-log-end`" in log
         starts = log.count("process.died name=storage")
         assert 3 <= starts <= 12, "it is tried again, at longer and longer intervals"

@@ -17,12 +17,13 @@ from tests.harness import wire
 from tests.harness.apache import JARS
 from tests.harness.disks import mounted
 from tests.harness.ensemble import Ensemble, seen
+from tests.harness.errors import assert_facts
 from tests.harness.process_tree import still
 from tests.harness.releases import unpack_sources
 from tests.harness.servers import later_states
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from tests.harness.words import metric
+from tests.harness.words import four_letters, metric
 from tests.integration.conftest import RunZkd
 from tests.integration.storage.leaks import SMALL_MIB, fill_tree, leak, on_volumes, resize
 from zkd import testing
@@ -74,8 +75,8 @@ def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_z
         status, printed = run_zkd("status", server.hosts, "--json")
         assert status == 0
         problem = json.loads(printed)["servers"][0]["problems"][0]
-        assert "no room to grow on the disk of this server" in problem
-        assert "Delete znodes" in problem
+        assert_facts(problem, "tree", "this server")
+        assert "Code: tree_full" in four_letters(server.port, "srvr")
         assert run_zkd("shell", "-s", server.hosts, "deleteall", "/leak")[0] == 0
         assert run_zkd("status", server.hosts, "--wait", "10")[0] == 0
         assert grows(client)
@@ -107,7 +108,7 @@ def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: Ru
         times_full = servers[leader].log.read_text().count("tree.full")
         for server in servers.values():
             assert_serves_while_full(server)
-            assert f"disk of server {least}" in run_zkd("status", server.hosts, "--json")[1]
+            assert f"server {least}" in run_zkd("status", server.hosts, "--json")[1]
         assert run_zkd("shell", "-s", servers[least].hosts, "deleteall", "/leak")[0] == 0
         until(lambda: grows(client), 10)
         until(lambda: not metric(servers[least].port, "zkd_tree_full"))

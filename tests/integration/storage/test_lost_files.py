@@ -15,6 +15,7 @@ import pytest
 from kazoo.exceptions import KazooException
 
 from tests.harness.ensemble import RETRY
+from tests.harness.errors import codes_in
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli, testing
@@ -157,7 +158,7 @@ def test_no_empty_tree_takes_the_place_of_a_lost_one() -> None:
             move(server.data_dir)
             server.kill("storage")
         refused = until(lambda: lines(server, "process.refused"))
-        assert "was removed while" in refused[0]
+        assert codes_in(refused[0]) == ["data_removed"]
         old = server.data_dir.with_name("data.old")
         # Each start of storage may make the directory again, and the renaming then fails.
         until(lambda: shutil.rmtree(server.data_dir, True) or old.rename(server.data_dir))

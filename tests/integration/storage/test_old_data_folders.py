@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.harness import wire
+from tests.harness.errors import codes_in
 from tests.harness.releases import expected, tree_of, unpack_data
 from tests.harness.waiting import until
 from tests.harness.wire import Client
@@ -151,4 +152,4 @@ def test_no_folder_is_made_over_old_data(killed: Path, tmp_path: Path, capsys: A
     config = tmp_path / "zoo.cfg"
     config.write_text(f"dataDir={killed}\nclientPort=2181\n")
     assert cli.main(["init", str(config)]) == 2
-    assert "contains server data" in capsys.readouterr().err
+    assert codes_in(capsys.readouterr().err) == ["data_exists"]

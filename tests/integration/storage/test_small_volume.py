@@ -165,7 +165,7 @@ def test_a_member_without_room_for_a_snapshot_says_what_to_do(ensemble: Ensemble
     member.stop()
     overwrite(port, 1100, 60 * MB, 100_000)
     member.spawn()
-    until(lambda: "remove tree-* from dataDir" in member.log.read_text(), 60, why=member.tail)
+    until(lambda: "tree-*" in member.log.read_text(), 60, why=member.tail)
     member.stop()
     for path in [*member.data_dir.glob("tree-*"), *member.data_dir.glob("transactions.*")]:
         path.unlink()

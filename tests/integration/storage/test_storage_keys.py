@@ -105,7 +105,7 @@ def test_log_and_tree_on_two_volumes(tmp_path: Path) -> None:
         client.close()
         server.stop()
         shutil.move(log_dir, tmp_path / "elsewhere")
-        with pytest.raises(ServerFailed, match=r"tree-\d+\.db.* no transactions\.db"):
+        with pytest.raises(ServerFailed, match="code: log_missing"):
             server.start()
         shutil.rmtree(log_dir, ignore_errors=True)
         shutil.move(tmp_path / "elsewhere", log_dir)

@@ -40,7 +40,7 @@ def test_release_1_0_refuses_value_files_and_serves_all_without_them(tmp_path: P
 
         server.spawn(old)
         until(lambda: not server.running)
-        assert "it has storage format 3" in server.tail()
+        assert "storage format 3" in server.tail()  # the words of that release
         assert LOGS[3].since in server.tail()
 
     with closing(Server(settings | {"log.values.threshold": "0"})) as server:
