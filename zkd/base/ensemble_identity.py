@@ -47,7 +47,7 @@ class EnsembleIdentity:
         return self.id if self.settled else ""
 
     def named(self, new_id: str, *, settled: bool, epoch: int = 0) -> EnsembleIdentity:
-        """This identity with an ID."""
+        """Return a copy of this identity with the ID `new_id`."""
         return replace(self, id=new_id, settled=settled, epoch=0 if settled else epoch)
 
     def renewed(

@@ -87,9 +87,9 @@ class _Point:
     action: str
     argument: float
     first: int
-    """The hit (from 1) at which it acts."""
+    """The number of the hit, from 1, at which the fail point first acts."""
     times: int
-    """At how many hits from `first` on; 0 for ever."""
+    """The number of hits at which the fail point acts, from `first` on; 0 for all."""
     hits: int = field(default=0)
 
     def run(self, name: str) -> None:
@@ -114,7 +114,7 @@ _armed: Final[dict[str, _Point]] = {}
 
 
 def hit(name: str) -> None:
-    """Pass the fail point `name`: nothing, unless it is armed."""
+    """Run the action of the fail point `name`, if that point is armed."""
     if _armed:
         point = _armed.get(name)
         if point is not None:
@@ -122,7 +122,7 @@ def hit(name: str) -> None:
 
 
 def armed() -> bool:
-    """Whether any point is armed: a short cut without points is not taken then."""
+    """Return whether any fail point is armed. Fast paths that lack fail points are then skipped."""
     return bool(_armed)
 
 

@@ -33,7 +33,7 @@ BROWSER: Final = "Mozilla/"
 
 @dataclass(frozen=True, slots=True)
 class HttpRefusal:
-    """`status`: 403, or 421 for a name that is not this server's."""
+    """The answer to a rejected request. `status` is 403, or 421 for another server's host name."""
 
     status: int
     text: str
@@ -41,7 +41,8 @@ class HttpRefusal:
 
 @dataclass(frozen=True, slots=True)
 class GuardedRequest:
-    """What the guard has to know of a request. `headers`: by their usual spelling."""
+    """The parts of a request that the guard examines. The names in `headers` have their usual
+    case."""
 
     method: str
     headers: Mapping[str, str]
@@ -113,13 +114,14 @@ def _foreign(asked: GuardedRequest, host: str, trusted: tuple[str, ...]) -> str:
 
 
 def _is_unknown_page(headers: Mapping[str, str]) -> bool:
-    """Whether a browser sends this without saying from where, which a page can have it do."""
+    """Return whether a browser has sent the request without naming its origin, which any page can
+    make it do."""
     shown = any(name in headers for name in ("Origin", "Sec-Fetch-Site", "Referer"))
     return not shown and headers.get("User-Agent", "").startswith(BROWSER)
 
 
 def _split(url: str) -> SplitResult:
-    """The parts of a URL; of an invalid URL, empty parts."""
+    """Return the parts of a URL. All parts are empty if the URL is invalid."""
     try:
         parts = urlsplit(url)
         parts.port  # noqa: B018  raises ValueError for a port that is no number

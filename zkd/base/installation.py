@@ -19,7 +19,7 @@ from zkd import COMPILED, __version__
 DISTRIBUTION = "zkd-server"
 """The name of zkd for pip. Another project has the name `zkd` on PyPI."""
 FORMER_DISTRIBUTION = "zkd"
-"""Its name in version 0.1."""
+"""The name of zkd for pip in version 0.1."""
 
 PACKAGE = Path(__file__).parents[1]
 
@@ -45,7 +45,7 @@ class Plain:
 
 @cache
 def plain() -> Plain | None:
-    """None if this process is compiled."""
+    """Return why this process runs as plain Python; None if it runs compiled."""
     if COMPILED:
         return None
     checkout = PACKAGE.parent
@@ -64,7 +64,8 @@ def _reason(folder: Path) -> str:
 
 
 def _install_again() -> str:
-    """Without pip's cache, which holds the wheel of plain Python."""
+    """Return the pip command that reinstalls zkd. It bypasses pip's cache, which holds the wheel of
+    plain Python."""
     python = shlex.quote(sys.executable)
     return f"{python} -m pip install --no-cache-dir --force-reinstall --no-deps {_sources()}"
 

@@ -26,13 +26,14 @@ TOKEN_MAX: Final = 4096
 """RFC 2831: a response has to be shorter; the challenge is half as long at most."""
 
 Keys = tuple[bytes, bytes]
-"""md5(user:realm:password), 16 bytes, of the text in ISO 8859-1 and in UTF-8: Java sends the former
-if it can, other clients always the latter. The same twice for ASCII."""
+"""Two hashes md5(user:realm:password) of 16 bytes: of the text in ISO 8859-1, and in UTF-8. Java
+uses ISO 8859-1 if it can, and other clients always use UTF-8. For ASCII the hashes are equal."""
 
 
 @dataclass(frozen=True, slots=True)
 class DigestService:
-    """What both sides take for granted: the protocol's name, and a fixed name as host and realm."""
+    """The values that both sides must know in advance: the protocol's name, and a fixed name that
+    serves as host and realm."""
 
     protocol: str
     realm: str
@@ -55,7 +56,7 @@ _ESCAPED: Final = re.compile(rb"\\(.)", re.DOTALL)
 
 
 def keys(user: str, realm: str, password: str) -> Keys:
-    """What is kept of a password."""
+    """Return the hashes that are stored in place of a password."""
     texts = (user, realm, password)
     return _md5(b":".join(map(_as_java, texts))), _md5(b":".join(map(str.encode, texts)))
 
@@ -72,7 +73,7 @@ def _md5(data: bytes) -> bytes:
 
 
 def _proof(key: bytes, said: dict[str, bytes], method: bytes) -> bytes:
-    """The 32 hexadecimal digits that prove to know the key."""
+    """Return the 32 hexadecimal digits that prove knowledge of `key`."""
     nonces = (said["nonce"], said["cnonce"])
     a1 = _md5(b":".join((key, *nonces, *([said["authzid"]] if "authzid" in said else []))))
     a2 = _md5(method + b":" + said["digest-uri"])
@@ -81,7 +82,8 @@ def _proof(key: bytes, said: dict[str, bytes], method: bytes) -> bytes:
 
 
 def parse(token: bytes) -> dict[str, bytes]:
-    """The directives of a challenge or response by their names in small letters. SaslFailed."""
+    """Return the directives of a challenge or response by their lowercase names. Raises
+    SaslFailed."""
     if len(token) > TOKEN_MAX:
         raise SaslFailed(f"a token of {len(token)} bytes")
     said: dict[str, bytes] = {}
@@ -103,8 +105,8 @@ def _quoted(data: bytes) -> bytes:
 
 
 class DigestServer:
-    """The server's side. `keys_of` answers None for an unknown user; that takes the same way and
-    the same time as a wrong password."""
+    """The server's side of DIGEST-MD5. `keys_of` returns None for an unknown user, whose login
+    fails in the same way and the same time as with a wrong password."""
 
     def __init__(self, service: DigestService, keys_of: Callable[[str], Keys | None]) -> None:
         self.done = False
@@ -152,7 +154,7 @@ class DigestServer:
 
 
 class DigestClient:
-    """The client's side, of one server towards another."""
+    """The client's side of DIGEST-MD5, with which one server logs in at another."""
 
     def __init__(self, service: DigestService, user: str, user_keys: Keys) -> None:
         self.done = False

@@ -26,20 +26,21 @@ if TYPE_CHECKING:
 NO_LAYER: Final = 1
 """The bit, and the choice, of no security layer."""
 CACHE: Final = "MEMORY:zkd"
-"""Where the tickets of this process are, for itself alone."""
+"""The Kerberos credential cache, which is in memory and private to this process."""
 
 
 @dataclass(frozen=True, slots=True)
 class KerberosLogin:
-    """`keytab`: None is the system's (KRB5_KTNAME, /etc/krb5.keytab), or the user's tickets for the
-    side that connects. `principal`: whose key it is; empty: any."""
+    """The source of a Kerberos key. If `keytab` is None, the accepting side uses the system's
+    keytab (KRB5_KTNAME, /etc/krb5.keytab), and the connecting side uses the user's tickets.
+    `principal` selects the key; if it is empty, any key serves."""
 
     keytab: Path | None = None
     principal: str = ""
 
 
 def library() -> Any:
-    """The module gssapi. OperatorError if it is not installed."""
+    """Import the module gssapi. Raises OperatorError if it is not installed."""
     try:
         import gssapi
     except ImportError as error:
@@ -63,7 +64,8 @@ def default_realm() -> str:
 
 
 def credentials(login: KerberosLogin, *, accept: bool) -> gssapi.Credentials:
-    """What a login is made with. OperatorError if the keytab has no such key."""
+    """Acquire the Kerberos credentials for accepting or initiating logins. Raises OperatorError if
+    the keytab lacks the key."""
     gss = library()
     name = gss.Name(login.principal, gss.NameType.kerberos_principal) if login.principal else None
     store = {}
@@ -91,19 +93,20 @@ def _text(error: Exception) -> str:
 
 
 def _context(gss: Any, **how: Any) -> Any:
-    """A security context whose `step` raises at once what is wrong, instead of at the next call."""
+    """Return a security context whose `step` raises an error at once, instead of at the next
+    call."""
     context = gss.SecurityContext(**how)
     context.__DEFER_STEP_ERRORS__ = False
     return context
 
 
 class _Side(ABC):
-    """What both sides have in common."""
+    """The base of the server's and the client's side of GSSAPI."""
 
     _gss: Any
 
     def step(self, token: bytes) -> bytes | None:
-        """The answer to a token; None when there is none. SaslFailed: why it comes to nothing."""
+        """Return the answer to a token, or None if there is no answer. Raises SaslFailed."""
         try:
             return self._step(token)
         except self._gss.exceptions.GSSError as error:
@@ -114,7 +117,7 @@ class _Side(ABC):
 
 
 class GssServer(_Side):
-    """The server's side."""
+    """The server's side of GSSAPI."""
 
     def __init__(self, login: KerberosLogin) -> None:
         self.done = False
@@ -145,7 +148,8 @@ class GssServer(_Side):
 
 
 class GssClient(_Side):
-    """The client's side, of one server towards another, whose principal is `target`."""
+    """The client's side of GSSAPI, with which one server logs in at the server whose principal is
+    `target`."""
 
     def __init__(self, login: KerberosLogin, target: str) -> None:
         self.done = False

@@ -51,14 +51,16 @@ class Module:
 
 
 def read(path: Path, settings: Mapping[str, str] | None = None) -> dict[str, tuple[Module, ...]]:
-    """The login contexts of a file by name. `settings` supply the properties. OperatorError."""
+    """Return the login contexts of a file by name. `settings` supply the properties. Raises
+    OperatorError."""
     return parse(textfiles.read(path, "the JAAS file"), str(path), settings)
 
 
 def parse(
     text: str, where: str, settings: Mapping[str, str] | None = None
 ) -> dict[str, tuple[Module, ...]]:
-    """Login contexts by name. OperatorError with the line that is wrong; `where`: the file."""
+    """Return the login contexts of a text by name. Raises OperatorError with the file `where` and
+    the line of the error."""
     return _Parser(text, where, settings or {}).contexts()
 
 
@@ -73,7 +75,8 @@ class _Parser:
         self._tokens = self._scan(text)
         self._line = 1
         self._cut_line = 0
-        """A line of the present module whose rest a slash or an open quote has swallowed."""
+        """The number of a line in the present module that a slash or an open quote has cut short; 0
+        if there is none."""
         self._kind = self._text = ""
         self._next()
 
@@ -99,7 +102,7 @@ class _Parser:
         yield "end", "the end of the file", line
 
     def _next(self) -> str:
-        """Go on by a token; the text of the one before."""
+        """Advance to the next token, and return the text of the previous token."""
         before = self._text
         self._kind, self._text, self._line = next(self._tokens)
         return before

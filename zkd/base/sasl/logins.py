@@ -30,7 +30,8 @@ log = logging.getLogger("zkd.sasl")
 
 @dataclass(frozen=True, slots=True)
 class KnownLogins:
-    """`users`: by DIGEST-MD5. `own`: as whom this server logs in at others. `kerberos`: its key."""
+    """The credentials that a server knows. `users` may log in by DIGEST-MD5. `own` is this server's
+    DIGEST-MD5 login at other servers, and `kerberos` is its Kerberos key."""
 
     users: Mapping[str, Keys] = field(default_factory=dict)
     own: tuple[str, Keys] | None = None
@@ -42,10 +43,10 @@ class KnownLogins:
 
 
 class WatchedFile(Generic[T]):
-    """What a file says, read again when the file is another one than before."""
+    """The parsed content of a file, which is read again when the file has changed."""
 
     def __init__(self, path: Path, read: Callable[[Path], T]) -> None:
-        """Reads it. Raises what `read` raises, which is OperatorError."""
+        """Read the file with `read`, which raises OperatorError."""
         self._path = path
         self._read = read
         self._lock = threading.Lock()
@@ -60,8 +61,11 @@ class WatchedFile(Generic[T]):
         return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
 
     def get(self) -> T:
-        """What the file says now, or said when it could last be read. While one thread reads a
-        changed file the others wait, so that none of them accepts a removed user."""
+        """Return the present content of the file, or the last content that could be read.
+
+        While one thread reads a changed file the others wait, so that none of them accepts a
+        removed user.
+        """
         with self._lock:
             mark = self._look()
             if mark != self._mark:
@@ -75,7 +79,7 @@ class WatchedFile(Generic[T]):
 
 
 def of_context(modules: tuple[jaas.Module, ...], service: DigestService) -> KnownLogins:
-    """What a login context of a JAAS file amounts to (server/ServerCnxnFactory.java,
+    """Return the credentials in a login context of a JAAS file (server/ServerCnxnFactory.java,
     quorum/auth/SaslQuorumServerCallbackHandler.java, server/auth/DigestLoginModule.java)."""
     known: dict[str, Keys] = {}
     own: tuple[str, Keys] | None = None
@@ -99,11 +103,11 @@ def of_context(modules: tuple[jaas.Module, ...], service: DigestService) -> Know
 
 
 class SaslLogins:
-    """The logins of one purpose, as the files have them at each moment."""
+    """The credentials of clients or of servers, which follow the changes of their files."""
 
     def __init__(self, settings: Mapping[str, str], group: str, context: str) -> None:
-        """`settings`: keys and values as in zoo.cfg. `group`: of the users file. `context`: of the
-        JAAS file. Reads both; OperatorError."""
+        """Read the group `group` of the users file, and the login context `context` of the JAAS
+        file. `settings` has the keys and values of zoo.cfg. Raises OperatorError."""
         self._settings = settings
         self._group = group
         self._context = context
@@ -134,7 +138,8 @@ class SaslLogins:
         return of_context(sections.get(self._context, ()), users.GROUPS[self._group])
 
     def get(self) -> KnownLogins:
-        """What they are now."""
+        """Return the present credentials. A users file takes precedence over the JAAS file's
+        users."""
         known = self._jaas.get() if self._jaas is not None else KnownLogins()
         kerberos = self._kerberos or known.kerberos
         if self._users is None:

@@ -10,7 +10,7 @@ from typing import Protocol
 
 
 class SaslFailed(Exception):
-    """The login has failed. The text is for this side's log: the other one hears no reason."""
+    """A login has failed. The text is for this side's log, and is not sent to the other side."""
 
 
 class Mechanism(Protocol):
@@ -19,15 +19,15 @@ class Mechanism(Protocol):
     done: bool
 
     def step(self, token: bytes) -> bytes | None:
-        """Take the other side's token (empty at first, if it has none); what to answer, None for
-        nothing. Raises SaslFailed; then this login is over."""
+        """Take the other side's token, which may be empty at first, and return the answer or None.
+        Raises SaslFailed, which ends the login."""
         ...
 
 
 class ServerSide(Mechanism, Protocol):
-    """The side that finds out who the other one is."""
+    """The side of a login that authenticates the other side."""
 
     who: str
-    """Who has proved to be there, when `done`."""
+    """The authenticated name, once the login is `done`."""
     wanted: str
-    """Who the client asked to be; the same as `who` if it did not ask."""
+    """The authorization ID that the client has asked for; the same as `who` if it has not asked."""

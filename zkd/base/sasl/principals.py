@@ -23,7 +23,7 @@ _RULE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """`host` and `realm` are None where the name has none."""
+    """The parts of a Kerberos principal. `host` and `realm` are None if the name lacks them."""
 
     primary: str
     host: str | None = None
@@ -31,7 +31,7 @@ class Principal:
 
 
 def parse(name: str) -> Principal:
-    """The parts of a name; one without a realm is all primary. ValueError."""
+    """Split a name into its parts. A name without a realm is only a primary. Raises ValueError."""
     found = _NAME.fullmatch(name)
     if found is not None:
         return Principal(found[1], found[2], found[3])
@@ -42,7 +42,7 @@ def parse(name: str) -> Principal:
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """`components` is None for DEFAULT."""
+    """One rule of `security.auth_to_local`. `components` is None for the rule DEFAULT."""
 
     components: int | None = None
     format: str = ""
@@ -52,7 +52,8 @@ class _Rule:
     everywhere: bool = False
 
     def apply(self, parts: list[str], default_realm: str) -> str | None:
-        """`parts`: realm, primary, perhaps host. None if the rule is not for them."""
+        """Return the short name of a principal, or None if the rule does not apply. `parts` are its
+        realm, its primary, and its host if it has one."""
         if self.components is None:
             return parts[1] if parts[0] == default_realm else None
         if len(parts) - 1 != self.components:
@@ -66,7 +67,8 @@ class _Rule:
 
 
 def parse_rules(text: str) -> tuple[_Rule, ...]:
-    """The value of `security.auth_to_local`. ValueError says which rule is wrong."""
+    """Parse the value of `security.auth_to_local`. Raises ValueError, which names the wrong
+    rule."""
     rules = []
     at = 0
     text = text.strip()
@@ -82,7 +84,8 @@ def parse_rules(text: str) -> tuple[_Rule, ...]:
 
 
 def _rule(found: re.Match[str]) -> _Rule:
-    """A rule for more than two components is valid, but no principal has as many."""
+    """Convert the text of one rule. Raises ValueError. A rule for more than two components is
+    accepted, although no principal can match it."""
     components = int(found[2])
     highest = max((int(number) for number in re.findall(r"\$(\d+)", found[3])), default=0)
     if components in (1, 2) and highest > components:
@@ -99,7 +102,7 @@ def _rule(found: re.Match[str]) -> _Rule:
 
 @dataclass(frozen=True, slots=True)
 class Naming:
-    """How a server calls its clients."""
+    """The settings by which a server maps a client's principal to its ID in ACLs."""
 
     rules: tuple[_Rule, ...] = (_Rule(),)
     default_realm: str = ""
@@ -107,10 +110,10 @@ class Naming:
     remove_realm: bool = False
 
     def identity(self, name: str) -> str:
-        """The id in ACLs of a client that has proved to be `name`. ValueError.
+        """Return the ID in ACLs of a client that has authenticated as `name`. Raises ValueError.
 
-        A principal to which no rule applies keeps its whole name. (Apache ZooKeeper takes the name
-        that the client asked for then, whatever it is.)
+        A principal to which no rule applies keeps its whole name. (Apache ZooKeeper then takes any
+        name that the client has asked for.)
         """
         principal = parse(name)
         short = self._short(principal)

@@ -27,20 +27,21 @@ from zkd.base.system import textfiles
 from zkd.base.system.files import replacing
 
 GROUPS: Final = {"clients": digest.CLIENTS, "servers": digest.SERVERS}
-"""The groups, and for which service the hashes of their passwords are."""
+"""The groups of a users file, each with the service for which its passwords are hashed."""
 _KEY_BYTES: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Users:
-    """Users by group, and who this server is for others (empty: nobody)."""
+    """The content of a users file: the users by group, and the name with which this server logs in
+    at other servers. `login` is empty if there is no such name."""
 
     groups: Mapping[str, Mapping[str, Keys]]
     login: str = ""
 
 
 def read(path: Path) -> Users:
-    """Read a users file. OperatorError."""
+    """Read a users file. Raises OperatorError."""
     data = document(path)
     groups = {group: _group(data.get(group), group, path) for group in GROUPS}
     login = str(data.get("login") or "")
@@ -54,7 +55,7 @@ def read(path: Path) -> Users:
 
 
 def document(path: Path) -> dict[str, Any]:
-    """A users file as YAML has it. OperatorError."""
+    """Return the YAML document of a users file. Raises OperatorError."""
     text = textfiles.read(path, "the users file")
     try:
         data = yaml.safe_load(text) or {}
@@ -103,13 +104,15 @@ def _keys(user: str, said: Any, group: str, path: Path) -> Keys:
 
 
 def hashed(user: str, group: str, password: str) -> dict[str, str]:
-    """What the file keeps of a password: two hashes if it is not ASCII (see digest.Keys)."""
+    """Return the hash that the file stores for a password; two hashes if the password is not ASCII
+    (see digest.Keys)."""
     found = dict.fromkeys(digest.keys(user, GROUPS[group].realm, password))
     return {"ha1": " ".join(one.hex() for one in found)}
 
 
 def set_password(path: Path, group: str, name: str, ask: Callable[[], str]) -> bool:
-    """Store the password that `ask` returns, and return whether the user existed. OperatorError."""
+    """Store the password that `ask` returns, and return whether the user existed. Raises
+    OperatorError."""
     if not name.isprintable() or not name:
         raise OperatorError("a user name must consist of printable characters", repr(name))
     data = document(path) if path.exists() else {}
@@ -131,8 +134,11 @@ def remove(path: Path, group: str, name: str) -> None:
 
 
 def write(path: Path, data: Mapping[str, Any]) -> None:
-    """Put a new file in the place of the old one, whole, for its owner's eyes alone. A server that
-    runs under another user keeps the access that its group had. OperatorError."""
+    """Replace a users file atomically. Raises OperatorError.
+
+    Other users cannot read the new file. A server that runs under another user keeps the access
+    that its group had.
+    """
     text = yaml.safe_dump(dict(data), allow_unicode=True, sort_keys=False)
     try:
         before = path.stat() if path.exists() else None

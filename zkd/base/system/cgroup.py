@@ -91,7 +91,8 @@ class ControlGroup:
         return found
 
     def _limit(self, folder: Path) -> int | None:
-        """Above memory.high the kernel slows the group down so much that it is a limit, too."""
+        """Return the memory limit of one group, or None. memory.high counts as a limit, because the
+        kernel throttles the group severely above it."""
         names = ("memory.limit_in_bytes",) if self._is_v1 else ("memory.max", "memory.high")
         texts = [kernel_text(folder / name).strip() for name in names]
         limits = [int(text) for text in texts if text.isdecimal()]

@@ -9,7 +9,7 @@ M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 KEPT_BYTES = 16 << 20
 """How much freed memory a process keeps for what it needs next."""
 MAPPED_BYTES = 4 << 20
-"""What is larger than this is given back to the system at once when it is freed."""
+"""The size above which a freed block is returned to the system at once."""
 UNKEPT_BYTES = 128 << 10
 """The same limit for a process that keeps nothing. It is the value with which glibc begins."""
 PYMEM_DOMAIN_RAW, PYMEM_DOMAIN_MEM, PYMEM_DOMAIN_OBJ = range(3)

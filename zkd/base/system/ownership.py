@@ -17,7 +17,8 @@ from zkd.base.system import rights
 
 ROOT: Final = 0
 _LEFT_ALONE: Final = ("lost+found", SOCKETS_NAME, SOCKETS_RECORD)
-"""What belongs to the file system, or to the user of the server that runs now."""
+"""The names whose owner is never changed. They belong to the file system, or to the running
+server."""
 
 
 def give_to_owner(folder: Path) -> None:
@@ -44,9 +45,10 @@ def give_to_owner(folder: Path) -> None:
 
 
 def adopt(path: Path) -> None:
-    """Give what root has just made to the owner of the directory in which it lies.
+    """Give a file that root has just created to the owner of its directory.
 
-    In a directory of root's that another group may enter, as /etc/zkd, that group may read it.
+    If root owns the directory and another group may enter it, as with /etc/zkd, that group may read
+    the file.
     """
     if os.geteuid() != ROOT:
         return
@@ -58,8 +60,8 @@ def adopt(path: Path) -> None:
 
 
 def make_folder(folder: Path) -> bool:
-    """Make a directory and those above it, each for the owner of the one above; whether it was
-    missing. Raises OSError."""
+    """Create a directory and its parents, each for the owner of its parent. Return whether the
+    directory was missing. Raises OSError."""
     missing = [one for one in (folder, *folder.parents) if not one.exists()]
     for one in reversed(missing):
         one.mkdir(exist_ok=True)
@@ -71,7 +73,8 @@ def make_folder(folder: Path) -> bool:
 
 
 def _sync_name(path: Path) -> None:
-    """Without its name, a power loss takes a directory away with all that was synced in it."""
+    """Sync the parent of a new directory. Otherwise a power loss could remove the directory with
+    all files that were synced in it."""
     with suppress(PermissionError):
         descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -81,8 +84,8 @@ def _sync_name(path: Path) -> None:
 
 
 def mend(path: Path) -> str:
-    """The command with which root gives a directory to the user of this process, if something in it
-    belongs to another one; otherwise "". `path`: the directory, or a file in it."""
+    """Return the command with which root gives a directory to this process's user, if another user
+    owns something in it; otherwise "". `path` is the directory, or a file in it."""
     folder = next((one for one in (path, *path.parents) if one.is_dir()), path)
     user = os.geteuid()
     if user == ROOT:

@@ -20,7 +20,7 @@ PRIVATE = 0o077
 
 @contextmanager
 def private() -> Iterator[None]:
-    """What this process writes meanwhile is its user's alone."""
+    """Set the umask for the block, so that only this process's user can access new files."""
     before = os.umask(PRIVATE)
     try:
         yield
@@ -60,7 +60,7 @@ def open_log(path: Path, before: os.stat_result | None) -> int:
 
 
 def open_to_others(path: Path) -> bool:
-    """Whether everybody on the machine may read a file: by its mode and its directories'."""
+    """Return whether the modes of a file and of its directories let every user read the file."""
     try:
         if not path.stat().st_mode & stat.S_IROTH:
             return False
@@ -73,7 +73,7 @@ def open_to_others(path: Path) -> bool:
 
 
 def is_read_only(path: Path) -> bool:
-    """Whether the file system of a file or directory is mounted without the right to write."""
+    """Return whether the file system of a file or directory is mounted read-only."""
     return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
 
@@ -85,7 +85,7 @@ def try_making(path: Path) -> None:
 
 
 def obstacle(path: Path) -> Path:
-    """What keeps this user from a file or directory: itself, or a directory on the way to it."""
+    """Return the first directory above `path` that this user cannot enter, or else `path`."""
     for folder in reversed(path.parents):
         if not os.access(folder, os.X_OK):
             return folder
@@ -93,9 +93,9 @@ def obstacle(path: Path) -> Path:
 
 
 def how_to_open(path: Path, whole: Path | None = None) -> str:
-    """What to type so that this user may use a file or directory.
+    """Return the advice, with a command, by which this user gets access to a file or directory.
 
-    `whole`: the directory whose files all belong to one user. Raises OSError if there is no such
+    `whole` is the directory whose files all belong to one user. Raises OSError if there is no such
     file.
     """
     found = obstacle(path)
@@ -115,7 +115,8 @@ def how_to_open(path: Path, whole: Path | None = None) -> str:
 
 
 def how_to_read(path: Path, error: OSError, otherwise: str) -> str:
-    """The advice for a file that this user failed to read: `otherwise`, unless access is denied."""
+    """Return the advice for a file that this user has failed to read. Unless access was denied, the
+    advice is `otherwise`."""
     if isinstance(error, PermissionError):
         with suppress(OSError):
             return how_to_open(path)
@@ -123,27 +124,29 @@ def how_to_read(path: Path, error: OSError, otherwise: str) -> str:
 
 
 def how_to_own(path: Path) -> str:
-    """What root types to give a file, or a directory with all that is in it, to this user."""
+    """Return the command with which root gives a file or a whole directory to this user."""
     return how_to_give(path, os.geteuid(), os.getegid())
 
 
 def how_to_give(path: Path, user: int, group: int) -> str:
-    """What root types to give a file, or a directory with all that is in it, to a user. `group` is
-    for one without an entry in the passwd database: chown refuses `1234:`, a number without a
-    group."""
+    """Return the command with which root gives a file or a whole directory to a user.
+
+    `group` is needed for a user without an entry in the passwd database, because chown refuses
+    `1234:`, a number without a group.
+    """
     name = user_name(user)
     every = "-R " if path.is_dir() else ""
     return f"chown {every}{name}:{group if name.isdecimal() else ''} {shlex.quote(str(path))}"
 
 
 def how_to_make(folder: Path, user: int | None = None) -> str:
-    """What root types to make a directory for a user, by default for this one."""
+    """Return the command with which root creates a directory for a user, by default this user."""
     owner = user_name(os.geteuid() if user is None else user)
     return f"install -d -m 700 -o {owner} {shlex.quote(str(folder))}"
 
 
 def user_name(user: int) -> str:
-    """A user's name; the number of one without an entry in the passwd database."""
+    """Return a user's name, or the number if the user has no entry in the passwd database."""
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:
@@ -154,8 +157,8 @@ def user_name(user: int) -> str:
 
 
 def writable_by_others(path: Path) -> Path | None:
-    """The directory by which every user of the machine can change what is in the directory `path`:
-    it itself, or one above, where they could put another in its place."""
+    """Return the directory through which any user can change the content of the directory `path`,
+    or None. That is `path` itself, or a parent in which any user could replace it."""
     try:
         real = path.resolve()
         for folder in (real, *real.parents):

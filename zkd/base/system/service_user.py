@@ -46,7 +46,7 @@ class ServiceUser:
 
     @contextmanager
     def assumed(self) -> Iterator[None]:
-        """Let root's process act as this user meanwhile. An import may fail in that time."""
+        """Let root's process act as this user within the block. An import may fail in the block."""
         groups, gids = os.getgroups(), os.getresgid()
         try:
             with suppress(OSError):  # root in a container may be unable to become this user
@@ -88,7 +88,8 @@ class ServiceUser:
         return done.returncode == 0
 
     def _how_to_enter(self, directory: Path) -> str:
-        """The directory has other files too, so it keeps its owner."""
+        """Return the command that lets this user enter a directory. The directory keeps its owner,
+        because it has other files too."""
         found, name = directory.stat(), shlex.quote(str(directory))
         if found.st_uid == self.uid:
             return f"chmod u+x {name}"

@@ -25,13 +25,14 @@ from zkd.storage.txnlog.log import MAX_ZXID, count_between
 
 PAGE_FILES: Final = 16
 PAGE_CALLERS: Final = 5000
-"""The limits of one server's callers in one answer. The member that asks may have to write as many
-segments again."""
+"""The most segment files and callers that one answer has for one server. The member that asks may
+have to rewrite the same number of segments."""
 SESSIONS: Final = "SELECT DISTINCT substr(body, 1, 8) FROM txn WHERE zxid > ? AND zxid <= ?"
 
 
 def callers(state: MemberState, question: Any) -> dict[str, Any]:
-    """Answer a `range_question` with a page for each server whose callers are known further."""
+    """Answer a `range_question` with a `page` of callers for each server. A server is left out if
+    this member knows none of its callers beyond the zxid that the asker already has."""
     config = state.config
     reports, is_complete = _reports(state)
     reached = dict(state.recorder.callers.reached)
@@ -58,8 +59,9 @@ def callers(state: MemberState, question: Any) -> dict[str, Any]:
 
 
 def _kept(store: FolderStore, shared: SharedLog) -> list[tuple[int, int]]:
-    """The ranges of zxids for which this member keeps callers: its segments, and its log after
-    them. The log may reach back further, but callers leave with their segments."""
+    """Return the ranges of zxids for which this member keeps callers: its segments, and its log
+    after them. Older rows of the log do not count, because callers are removed with their
+    segments."""
     with shared.reader() as log:
         purged_to = log.meta().purged_to
     filed = [(file.after, file.last) for file in segment_files(store, [(0, MAX_ZXID)])]
@@ -76,8 +78,11 @@ def first_run(kept: list[tuple[int, int]], after: int, upto: int) -> tuple[int, 
 def page(
     store: FolderStore, unfiled: Collection[Caller], server: int, after: int, upto: int
 ) -> dict[str, Any]:
-    """One server's callers above `after` up to `upto`, or up to a lower zxid if there are many.
-    `unfiled` has its callers from the journal. Raises OperatorError."""
+    """Return one server's callers above `after` up to `upto`, or up to a lower zxid if there are
+    many.
+
+    `unfiled` has that server's callers from the journal. Raises OperatorError.
+    """
     callers, end = Callers(unfiled), upto
     count = 0
     for number, file in enumerate(segment_files(store, [(after, upto)])):

@@ -25,7 +25,8 @@ from zkd.telemetry.logs import Log
 
 EVERY_S: Final = 1.0
 DISTANT_EVERY_S: Final = 10.0
-"""The period for `distant` members. A round causes more traffic than several writes."""
+"""The seconds between questions to `distant` members. One round causes more traffic than several
+writes."""
 RETRY_S: Final = 5.0
 """Without new transactions, silent members are asked again after this time."""
 
@@ -145,8 +146,11 @@ Ranges = list[tuple[int, int]]
 
 
 class Progress:
-    """The part of the progress that is not stored. `reached` stays before a gap that a silent
-    member may fill, and `ahead` continues after the gap."""
+    """The collector's position in each server's callers, as far as it is kept only in memory.
+
+    The stored position `reached` stays before a gap that a silent member may fill, and `ahead`
+    continues after the gap.
+    """
 
     def __init__(self) -> None:
         self.ahead: dict[int, int] = {}

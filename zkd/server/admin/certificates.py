@@ -32,13 +32,14 @@ class Certificates:
         self._log = log
         self._sets = sets_of(config)
         self._ends: dict[Path, float] = {}
-        """Wall-clock seconds."""
+        """The Unix time at which the first certificate in each file expires."""
         self._seen: list[Stamp] = []
         self._warned: dict[Path, int] = {}
-        """Days that were left at the last warning."""
+        """For each file, the days that were left at the last warning."""
         self._next = 0.0
         self._coverage: dict[str, Coverage] = {}
-        """By the prefix of the keys. Like the ports, it keeps the last files that were usable."""
+        """The revocation lists of each TLS set, by the prefix of its keys. Like a port, a set keeps
+        the last files that were usable."""
         self._reported: dict[TlsFinding, float] = {}
         """When each present problem of the revocation lists was last logged."""
 
@@ -59,12 +60,14 @@ class Certificates:
         return counts
 
     def left(self) -> dict[str, float]:
-        """Seconds until the first certificate in each file ends; negative: since."""
+        """Return the seconds until the first certificate in each file expires; negative if it has
+        expired."""
         now = time.time()
         return {str(path): round(end - now) for path, end in self._ends.items()}
 
     def look(self, now: float) -> None:
-        """`now`: monotonic."""
+        """Read changed files and log the warnings that are due, at most every LOOK_EVERY_S. `now`
+        is the monotonic time."""
         if not self._sets or now < self._next:
             return
         self._next = now + LOOK_EVERY_S

@@ -114,8 +114,9 @@ class Recorder:
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
-        """When these are due, by the monotonic clock. The first segment is due at once: a member
-        that has been away may lose its log to a snapshot of the leader."""
+        """The monotonic times at which the next segment, upkeep and snapshot are due. The first
+        segment is due at once, because a member that has been away may lose its log to a snapshot
+        of the leader."""
         self._store_omitted_paths()
 
     def _store_omitted_paths(self) -> None:
@@ -173,7 +174,8 @@ class Recorder:
         return not self._ending.wait(pause_s)
 
     def _is_due(self, settled: int) -> bool:
-        """Whether there is work, by a look that takes a fraction of the time of `_work`."""
+        """Return whether `_work` has something to do. This check takes a fraction of the time of
+        `_work`."""
         now = time.monotonic()
         if settled > self._recorded:
             self._segment_at = min(self._segment_at, now + min(SEGMENT_S, self._period_s()))
@@ -190,8 +192,8 @@ class Recorder:
             return self._is_much(log, settled)
 
     def _is_much(self, log: LogReader, settled: int) -> bool:
-        """Whether what is not recorded fills a segment, has many callers, or would keep the log
-        from its purge."""
+        """Return whether the unrecorded transactions fill a segment, have many callers, or would
+        delay the purge of the log."""
         rows = count_between(self._recorded, settled)
         if rows > self._config.log_retain // 2 or self.callers.needs_segment():
             return True
@@ -255,7 +257,8 @@ class Recorder:
         self.callers.forget(self._recorded)
 
     def _upkeep(self, timeline: ServerTimeline) -> None:
-        """Do what takes longer with the number of files: snapshots, limits and metrics."""
+        """Take a snapshot if one is due, enforce the limits, and renew the metrics. The time for
+        this grows with the number of files."""
         limits = recording.limits_of(self._config)
         self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
         self._allowance = limits.room // UPKEEP_SHARE

@@ -39,7 +39,7 @@ class AdminMetrics:
     """The metrics of the admin process."""
 
     def __init__(self, name: str, config: Config, log: Log) -> None:
-        """`name`: of the process."""
+        """Create the metrics of the process `name`."""
         self.registry = Metrics(name)
         self._starts = Starts(config.data_dir / STARTS_NAME)
         configured = config.backup_to is not None or bool(config.backup_put)
@@ -83,7 +83,7 @@ class Starts:
                 self.counts[str(name)], self._launches[str(name)] = int(count), int(launch)
 
     def count(self, launches: dict[str, int]) -> None:
-        """Count the launches that are new, and keep the sum; a full disk only costs its memory."""
+        """Count the new launches, and store the counts in a file. A failed write is ignored."""
         new = {
             name: launch for name, launch in launches.items() if launch != self._launches.get(name)
         }
@@ -148,16 +148,18 @@ GROWING: Final = {
 
 
 class CounterTotals:
-    """Adds what ended processes had counted to what the present ones count. For any thread."""
+    """Keeps the server's counters from falling when a process restarts, by adding the last values
+    of ended processes. Any thread may use it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._last: dict[str, tuple[int, Dump]] = {}
-        """Process -> its pid, and what has grown there so far."""
+        """For each process, its PID and the last values of its counters."""
         self._left: Dump = {}
 
     def complete(self, answers: Mapping[str, Mapping[str, Any]]) -> list[Dump]:
-        """The dumps in these answers of processes, and what is missing in their sums."""
+        """Return the metrics in the answers of processes, and further dumps with the counts of the
+        processes that are missing."""
         dumps: list[Dump] = [answer.get("metrics", {}) for answer in answers.values()]
         with self._lock:
             for (name, answer), dump in zip(answers.items(), dumps, strict=True):
@@ -195,7 +197,8 @@ class MemoryWatch:
     """Reads what the kernel reports about one server. For the main thread of the admin process."""
 
     def __init__(self, log: Log, supervisor: int, proc: Path = Path("/proc")) -> None:
-        """`supervisor`: its pid. `proc`: where procfs is mounted."""
+        """Watch the server whose supervisor has the PID `supervisor`. procfs is mounted at
+        `proc`."""
         self._log = log
         self._supervisor = supervisor
         self._proc = proc

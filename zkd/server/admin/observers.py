@@ -71,7 +71,7 @@ class CursorFile:
             raise ValueError(f"{self.path}: invalid cursor: {text[:80]!r}") from error
 
     def save(self, cursor: LogCursor) -> None:
-        """Raises OSError; the old cursor then still stands."""
+        """Store the cursor. Raises OSError, and the old cursor then stays valid."""
         text = json.dumps({"zxid": f"{cursor.zxid:#x}", "history": cursor.history})
         replace_bytes(self.path, f"{text}\n".encode(), sync="content and name")
 
@@ -104,8 +104,8 @@ first; raises LogPurged. After any other exception it is asked again later."""
 
 
 class LogPurged(Exception):
-    """Rows after the zxid asked for are gone: all up to `upto` are. `by_snapshot`: the log begins
-    at a snapshot, and was not purged since."""
+    """The log has lost the requested rows, up to the zxid `upto`. `by_snapshot` is true if the log
+    begins at a snapshot, and has not been purged since."""
 
     def __init__(self, upto: int, *, by_snapshot: bool = False) -> None:
         super().__init__(f"the log was purged up to {upto:#x}")
@@ -118,7 +118,8 @@ class RowsDamaged(LogPurged):
 
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: PluginFaults) -> dict[str, Page]:
-    """The paths that observers answer, each the first one's that wants it. May block."""
+    """Return the observers' pages by path. If two observers have the same path, the first one gets
+    it. This function may block."""
     pages: dict[str, Page] = {}
     for loaded in observers:
         try:
@@ -187,8 +188,8 @@ class ObserverRunner:
         return {task.name: task.zxid for task in self._tasks}
 
     def metrics(self) -> list[MetricFamily]:
-        """The families of all observers; what cannot be shown (families.py) is dropped. For any
-        one thread at a time."""
+        """Return the metric families of all observers, without the invalid ones (families.py). Only
+        one thread may call this method at a time."""
         return [family for task in self._tasks for family in task.metrics()]
 
 

@@ -60,11 +60,12 @@ COLLECT_EVERY_S: Final = 10.0
 are scattered over the memory of the last large task, and Python postpones them without a limit."""
 NICENESS: Final = 10
 FOLDER: Final = "observers"
-"""In dataDir: the observers' cursors."""
+"""The subdirectory of dataDir with the observers' cursors."""
 
 
 class Admin:
-    """The main loop, and what it serves: observers, exporters, the admin server, snapshots.
+    """The main loop of the admin process, which owns the observers, the exporters, the admin server
+    and the snapshots.
 
     All methods but `read_metrics` are for the main thread.
     """
@@ -76,7 +77,7 @@ class Admin:
         self.bus = child.join_bus()
         self.storage: Outbox | None = None
         self.committed = -1
-        """-1 until storage has said."""
+        """The last zxid that storage has reported as committed; -1 before its first report."""
         self.plugins: loader.PluginSet | None = None
         self.observers: ObserverRunner | None = None
         self.exporters: ExporterRunner | None = None
@@ -84,7 +85,7 @@ class Admin:
         self._history = ""
         """The name of the history whose log the observers read."""
         self._is_known = False
-        """Whether storage has had the same log since it was launched."""
+        """Whether the log's history has been identified since storage was last launched."""
         self.metrics = AdminMetrics(child.name, self.config, self.log)
         registry = self.metrics.registry
         registry.gauge_set("zkd_observer_lag_txns", self._observer_lags)
@@ -161,7 +162,7 @@ class Admin:
         self._stop()
 
     def _start_web(self) -> None:
-        """The admin server; what it needs is imported only where it is wanted."""
+        """Start the admin server if it is enabled. Its modules are imported only then."""
         if self.config.admin_enable_server:
             from zkd.server.admin.web.handlers import Site
             from zkd.server.admin.web.schemes import Schemes
@@ -209,7 +210,8 @@ class Admin:
             self.bus.reply(message, self._reply(query))
 
     def _launches(self, launches: dict[str, int]) -> None:
-        """Some process was launched again."""
+        """Handle the restart of a process: count it, and subscribe again if storage was
+        restarted."""
         self.metrics.count_starts(launches)
         self._join(launches)
 
@@ -234,7 +236,7 @@ class Admin:
             self._is_known, self._kept = False, None
 
     def _stop(self) -> None:
-        """Ask all plugins to end at the same time; what does not is left behind."""
+        """Ask all plugins to stop at the same time. A plugin that does not stop is abandoned."""
         plugins = self.observers, self.exporters, self.traces
         threads = self.snapshots, self.recorder, self._authors, self.web, self._event_recorder
         enders = [
@@ -252,7 +254,7 @@ class Admin:
     # -- plugins -------------------------------------------------------------------------------
 
     def _load(self) -> None:
-        """In a thread: import what the configuration wants here."""
+        """Import the configured plugins. This method runs in a thread."""
         try:
             settings = exporter_settings(self.config) | access_settings(self.config)
             loaded = self.child.plugins.load("admin", settings)
@@ -286,7 +288,7 @@ class Admin:
         )
 
     def _heard(self, committed: int) -> None:
-        """Storage has said what is durable and committed."""
+        """Pass the committed zxid that storage has reported to the recorder and the observers."""
         self.committed = self.recorder.committed = committed
         if self.plugins is not None and self.plugins.observers and not self._is_known:
             self._look_at_history(self.plugins)

@@ -40,11 +40,11 @@ class Answers:
 
 
 class ThreadQuestions:
-    """Asks for threads. `ask` and `wait` are for all threads but the main one, the other methods
-    for the main one."""
+    """Lets threads send queries over the bus, which only the main thread may use. Other threads
+    call `ask` and `wait`, and the main thread calls the other methods."""
 
     def __init__(self, bus: Bus, own: Callable[[Query], Reply]) -> None:
-        """`own`: what this process answers itself."""
+        """Use the main thread's bus. `own` returns this process's own answer to a query."""
         self._bus = bus
         self._own = own
         self._questions = Questions(bus)
@@ -56,8 +56,8 @@ class ThreadQuestions:
     def ask(
         self, query: Query, then: Callable[[], None], only: Sequence[str] | None = None
     ) -> Answers:
-        """Ask, without waiting. `then` is called in the main thread when the answers are in what
-        this returns. `only`: the names of the processes to ask, by default all."""
+        """Send a query without waiting. `then` is called in the main thread once the returned
+        object has the answers. `only` names the processes to ask, by default all."""
         answers = Answers(query, only, then)
         self._asked.put(answers)
         os.eventfd_write(self.wake, 1)
@@ -98,7 +98,7 @@ class ThreadQuestions:
         self._questions.end_late()
 
     def _hand_over(self, group: list[Answers], question: OpenQuestion) -> None:
-        """Give the answers to all threads that have asked for the same."""
+        """Give the answers to all threads that have sent the same query."""
         question.answers[self._bus.name] = self._own(group[0].query)
         for answers in group:
             answers.by_name, answers.missing = question.answers, sorted(question.missing)

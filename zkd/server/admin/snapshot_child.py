@@ -39,8 +39,9 @@ from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related
 
 
 def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
-    """The zxid of a sound snapshot, Apache ZooKeeper's or zkd's. Raises OperatorError, NoSnapshot
-    for something else. `other_ensemble` allows a snapshot of another ensemble."""
+    """Verify a snapshot of Apache ZooKeeper or zkd, and return its zxid. Raises OperatorError, or
+    NoSnapshot if the file is no snapshot. `other_ensemble` allows a snapshot of another
+    ensemble."""
     try:
         with (
             rights.private(),
@@ -66,7 +67,7 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
 
 
 def main() -> int:
-    """One job."""
+    """Run the job on standard input, and write its result to standard output."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # what is half done is removed
     die_with_parent(os.getppid())
     job = json.load(sys.stdin)

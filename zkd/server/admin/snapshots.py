@@ -31,11 +31,12 @@ from zkd.telemetry.logs import Log
 CHILD: Final = "zkd.server.admin.snapshot_child"
 LOOK_EVERY_S: Final = 1.0
 LEFT: Final = "restore-*.tmp*"
-"""In dataDir: what a restore over HTTP has left that was killed with its admin process."""
+"""The pattern of the files in dataDir that remain if the admin process is killed during a restore
+over HTTP."""
 BEHIND_S: Final = 30.0
 """How long a member may take to log what the ensemble has committed."""
 RETRY_S: Final = 60.0
-"""After one that failed."""
+"""The pause after a failed snapshot."""
 
 
 class Snapshots:
@@ -49,7 +50,7 @@ class Snapshots:
         failed: Callable[[], None],
         runtime_dir: Callable[[], Path],
     ) -> None:
-        """`failed`: counts."""
+        """Prepare the snapshots of a server. `failed` is called for each failed snapshot."""
         self._config = config
         self._runtime_dir = runtime_dir
         self._log = log
@@ -62,9 +63,12 @@ class Snapshots:
             shutil.rmtree(left) if left.is_dir() else left.unlink()
 
     def take(self, name: str, *, by_hand: bool = False, scheduled: bool = False) -> dict[str, Any]:
-        """Take one in the format of this name into dataDir/snapshots; what `zkd snapshot --json`
-        prints. `by_hand`: it stays for some time. `scheduled`: old ones are removed. Raises
-        OperatorError."""
+        """Write a snapshot in the format `name` to dataDir/snapshots, and return the object that
+        `zkd snapshot --json` prints. Raises OperatorError.
+
+        A snapshot `by_hand` is kept for some time. After a `scheduled` snapshot, old snapshots are
+        removed.
+        """
         job = {"format": name, "by_hand": by_hand, "scheduled": scheduled}
         with self._one:
             try:
@@ -77,16 +81,20 @@ class Snapshots:
         return taken
 
     def _committed(self) -> int | None:
-        """Up to where a member's log is committed: what one of its front-ends shows."""
+        """Return the highest zxid that a front-end of this member has applied, which is committed;
+        None for a standalone server."""
         if self._config.standalone:
             return None
         answers = self._questions.wait(Statistics()).by_name.values()
         return max((answer.get("applied", 0) for answer in answers), default=0)
 
     def _run(self, job: dict[str, Any]) -> dict[str, Any]:
-        """The job goes by a pipe: the configuration may hold secrets, and `ps` shows arguments.
-        The lines of the members are not in `raw`, so nothing there may demand them. What purging
-        leaves may have changed since the configuration was read."""
+        """Run a job in a child process, and return its result. Raises OperatorError.
+
+        The job is sent through a pipe, because the configuration may hold secrets and `ps` shows
+        arguments. `raw` lacks the server lines, so `standaloneEnabled` is left out. The keys for
+        purging get their present values, which a reload may have changed.
+        """
         raw = {key: text for key, text in self._config.raw.items() if key != "standaloneEnabled"}
         for key in keys.TABLE:
             if key.reloadable and key.name.startswith(("autopurge.", "snapshot.keep.")):
@@ -111,16 +119,19 @@ class Snapshots:
         return answer
 
     def verify(self, path: Path, *, other_ensemble: bool = False) -> int:
-        """Read a snapshot of any form through; its zxid. Raises OperatorError, NoSnapshot for a
-        file that is none. `other_ensemble` allows a snapshot of another ensemble."""
+        """Verify a snapshot of any format, and return its zxid. Raises OperatorError, or NoSnapshot
+        if the file is no snapshot. `other_ensemble` allows a snapshot of another ensemble."""
         with self._one:
             zxid: int = self._run({"verify": str(path), "other_ensemble": other_ensemble})["zxid"]
             return zxid
 
     def put_back(self, path: Path, *, delete_ephemerals: bool = False) -> tuple[int, str]:
-        """Turn the ensemble's tree into a snapshot's tree, while it serves (rewriting.py). The
-        zxid at which it was so, and the path of a snapshot of the tree before. Raises
-        OperatorError."""
+        """Replace the ensemble's tree with a snapshot's tree, while the ensemble serves
+        (rewriting.py).
+
+        Return the zxid at which the trees were equal, and the path of a snapshot of the previous
+        tree. Raises OperatorError.
+        """
         from zkd.ops.local.rewriting import RestoreSession
 
         try:
@@ -139,7 +150,7 @@ class Snapshots:
         return zxid, before
 
     def _take_all_up_to(self, zxid: int) -> str:
-        """The path of a snapshot that holds what any member had acknowledged at `zxid`. Raises
+        """Take a snapshot that has all transactions up to `zxid`, and return its path. Raises
         OperatorError."""
         deadline = time.monotonic() + BEHIND_S
         while True:
@@ -157,7 +168,7 @@ class Snapshots:
             time.sleep(LOOK_EVERY_S)
 
     def stop(self, timeout_s: float) -> None:
-        """End the schedule, and a snapshot that is being taken: nothing of it stays."""
+        """End the schedule, and abort a snapshot that is being taken. No partial file remains."""
         self._ending.set()
         if self._child is not None:
             self._child.terminate()
@@ -165,7 +176,8 @@ class Snapshots:
     # -- by a schedule -------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Take one whenever it is due, and remove old ones, until `stop`; a thread's main loop."""
+        """Take snapshots when they are due, and remove old ones, until `stop`. This is a thread's
+        main loop."""
         failed_at = -RETRY_S
         purged_at = -math.inf
         while not self._ending.wait(LOOK_EVERY_S):
@@ -210,8 +222,8 @@ class Snapshots:
             self._log.info("snapshot.removed", paths=removed)
 
     def _newest_s(self) -> float:
-        """Unix time of the newest file; so a restart changes nothing. One from the future says
-        nothing: the clock has been put back since."""
+        """Return the Unix time of the newest snapshot file, by which the schedule survives a
+        restart. A time in the future is ignored, because the clock has been set back since."""
         now, times = time.time(), [0.0]
         for path in whole_snapshots(self._config.data_dir):
             with contextlib.suppress(FileNotFoundError):  # `zkd snapshot` removes old ones, too

@@ -46,7 +46,8 @@ class TraceRunner:
     def __init__(
         self, config: Config, log: Log, registry: Metrics, ask: Ask, imports: Imports | None = None
     ) -> None:
-        """`ask` asks the named processes, and calls a function with their answers."""
+        """Prepare the export of traces. `ask` sends a query to the named processes, and calls a
+        function with their answers."""
         self._config = config
         self._log = log
         self._ask = ask
@@ -76,7 +77,7 @@ class TraceRunner:
             self._ask(query, ("peer", "storage"), partial(self._put_writes, writes))
 
     def stop(self, timeout_s: float) -> None:
-        """Export what waits, for at most this long."""
+        """Export the queued traces and stop, within a time limit."""
         self._stopping.set()
         if self._thread.is_alive():
             self._thread.join(timeout_s)

@@ -195,7 +195,8 @@ def _most_common(gains: Counter[Gain]) -> Json:
 
 
 def _edit(call: Call) -> Edit:
-    """The edit of the request. The caller needs ADMIN at the top, whose hashes it may reuse."""
+    """Return the ACL edit that the request asks for. The caller needs ADMIN on the subtree's top
+    znode, whose password hashes the edit may reuse."""
     mode, top = call.body.get("mode"), call.path()
     if not isinstance(mode, str) or mode not in MODES:
         raise ApiError("bad_request", f"`mode` must be one of {', '.join(MODES)}.")
@@ -229,7 +230,8 @@ def _request(step: AclStep, aversion: bytes) -> rq.WireRequest:
 
 
 def _batches(call: Call, planned: AclPlan) -> Iterator[list[AclStep]]:
-    """A batch has one depth, so a refusal leaves the znodes above it as they are."""
+    """Yield the steps of a plan in batches. All znodes of a batch have one depth, so a refusal
+    leaves the znodes above them unchanged."""
     for level in planned.levels():
         by_path = {step.path: step for step in level}
         sized = ((step.path, _request(step, b"")) for step in level)

@@ -90,7 +90,8 @@ class BatchWriter:
         return [write for write in batch if write[0] in present or write[1].type != Op.DELETE]
 
     def _transact(self, batch: list[Write]) -> None:
-        """The text of an ApiError begins with the path that the server has refused."""
+        """Send a batch as one request. Raises ApiError, whose text begins with the path that the
+        server has refused."""
         if not batch:
             return
         path = batch[0][0]

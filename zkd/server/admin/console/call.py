@@ -34,8 +34,9 @@ _HEXADECIMAL: Final = re.compile(r"0[xX][0-9a-fA-F]{1,16}")
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """`arguments` come from the query and from the URL's path, `body` is the JSON object of a POST
-    or PUT, and `port` is the caller's. The methods raise ApiError and Denied."""
+    """One request of an admitted caller. `arguments` come from the query and from the URL's path,
+    `body` is the JSON object of a POST or PUT, and `port` is the caller's. The methods raise
+    ApiError and Denied."""
 
     console: Console
     caller: Requester

@@ -270,7 +270,8 @@ class ApiHandler(CookieHandler):
     post = put = delete = get
 
     def send_refusal(self, denied: Denied) -> None:
-        """The refusal by an ACL also has the arguments with which GET /why explains it."""
+        """Answer with a refusal. A refusal by an ACL includes the arguments with which GET /why
+        explains it."""
         if denied.lacks is not None and (operation := operation_needing(denied.lacks[1])):
             self.reply_error(denied, why={"path": denied.lacks[0], "operation": operation})
         else:
@@ -332,7 +333,8 @@ class ApiHandler(CookieHandler):
     # -- the caller ----------------------------------------------------------------------------
 
     async def identify(self) -> AdminLogin | None:
-        """A sign-in ignores the header and the cookie that it replaces."""
+        """Return the caller's login. A sign-in has none, because it replaces the header and the
+        cookie."""
         return None if self._route in (LOGIN, REDIRECT) else await super().identify()
 
     async def _sign_in(self, body: Json) -> None:

@@ -155,7 +155,8 @@ class Reports:
         return self._contacts
 
     def _ask(self, topic: str) -> Replies:
-        """The overview asks for facts and then for contacts, and waits only once for a member."""
+        """Ask the members about a topic. Only the members that have sent their facts are asked for
+        contacts, so that the overview waits only once for a silent member."""
         arguments = {"role": True} if topic == "facts" else None
         only = self.get("facts").answers.keys() if topic == "contacts" else None
         return ask_members(self._runtime_dir(), topic, arguments, WITHIN_S, only)

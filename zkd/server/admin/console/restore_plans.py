@@ -96,7 +96,8 @@ class Wish:
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """`time_ms`: of the restored state, if the history has its transaction."""
+    """The plan of a restore with its warnings. `time_ms` is the time of the restored state, if the
+    history has its transaction."""
 
     plan: UserPlan
     time_ms: int | None
@@ -247,8 +248,9 @@ def _user(call: Call, acls: past_acls.SubtreeAcls, zxid: int, shows_deleted: boo
 
 @dataclass(frozen=True, slots=True)
 class Warnings:
-    """`admitted`: who gets access to the created znodes. `exceeded`: as JSON for this caller.
-    `refusals`: why the leader would refuse a write."""
+    """The consequences of a restore. `admitted` lists who gets access to the created znodes.
+    `exceeded` has the exceeded limits, as JSON for this caller. `refusals` says why the leader
+    would refuse a write."""
 
     widened: list[WidenedAcl]
     admitted: list[Gain]
@@ -275,7 +277,8 @@ def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource)
 
 
 def _widened(call: Call, plan: UserPlan, past: RowSource) -> Iterator[WidenedAcl]:
-    """A value that returns without its ACL is exposed to the readers that the znode has now."""
+    """Yield the znodes whose old value gets further readers. A value that is restored without its
+    ACL is exposed to the readers that the znode has now."""
     defaults = DefaultAcls(call.config.default_acls)
     for path, before, after in plan.changes:
         if before is None or after is None or (then := node_at(past, path)) is None:
@@ -290,7 +293,8 @@ def _widened(call: Call, plan: UserPlan, past: RowSource) -> Iterator[WidenedAcl
 
 
 def _admitted(call: Call, plan: UserPlan) -> list[Gain]:
-    """A deleted znode returns with its ACL, which may name users who were removed since then."""
+    """Return who gets access to the recreated znodes. A deleted znode returns with its ACL, which
+    may name users who were removed since then."""
     defaults = DefaultAcls(call.config.default_acls)
     created: dict[bytes | None, None] = {}
     for path, before, after in plan.changes:

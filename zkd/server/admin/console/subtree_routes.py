@@ -167,7 +167,8 @@ def copy(call: Call) -> Json:
 
 
 def _counter_parts(path: str, counter: int) -> list[bytes]:
-    """A counter moves by less than half its range at once, so a wrapped one takes further steps."""
+    """Return the parts of a rewrite that set a sequence counter. One part moves a counter by less
+    than half its range, so a wrapped counter takes several parts."""
     steps = [*range(COUNTER_STEP, counter, COUNTER_STEP), counter]
     return [rewrite.set_counter(path, wrap_int(step)) for step in steps]
 
@@ -330,7 +331,8 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
 
 
 def _of_limits(call: Call, top: str) -> Iterator[str]:
-    """A restore returns to the present usage, so only a limit that is already exceeded stops it."""
+    """Yield the tenant's limits and the quotas that would prevent undoing a deletion. A restore
+    returns to the present usage, so only a limit that is already exceeded stops it."""
     tenants = call.config.tenants
     own = TenantIdentities(tenants).tenant_of(call.caller.identities)
     if own is not None and own.confines and not any(is_below(top, path) for path in own.paths):

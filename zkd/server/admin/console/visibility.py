@@ -38,7 +38,8 @@ def above(path: str) -> list[str]:
 
 
 class Visibility:
-    """`znodes` must have the existing znodes at and above each path that is asked about."""
+    """Decides which paths one caller may know of. `znodes` must have the existing znodes at and
+    above each path that is asked about."""
 
     def __init__(self, caller: Requester, homes: Homes, znodes: Mapping[str, RawZnode]) -> None:
         self._caller = caller
@@ -76,7 +77,8 @@ class Visibility:
         return long_at(stat, CTIME) <= since_ms or not any(map(self._has_lost_child, higher))
 
     def _has_lost_child(self, path: str) -> bool:
-        """A raw `cversion` counts the creates of children. No create has made /zookeeper."""
+        """Return whether a znode is missing, or has had a child deleted. A raw `cversion` counts
+        the creates of children, and no create has made /zookeeper."""
         node = self.znodes.get(path)
         return not node or int_at(node.stat, CVERSION) + (path == ROOT) != num_children(node.stat)
 

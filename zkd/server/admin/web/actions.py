@@ -52,17 +52,18 @@ class Limiter:
         return 0.0
 
     def give_back(self) -> None:
-        """The request that went through has come to nothing: the next one need not wait."""
+        """Undo the last admission, because that request has failed. The next request need not
+        wait."""
         self._last = -math.inf
 
 
 class ActionHandler(AnyCommandHandler):
-    """`command`: its first name."""
+    """The base of the commands that act on the server. `command` is the command's first name."""
 
     command = ""
 
     async def is_serving(self) -> bool:
-        """Whether the server serves; if not, that has been answered."""
+        """Return whether the server serves clients. If it does not, the error has been sent."""
         gathered, _ = await self.site.gather(Statistics())
         if not (is_serving := commands.is_serving(gathered)):
             self.say(200, error=commands.NOT_SERVING)
@@ -79,7 +80,7 @@ class ActionHandler(AnyCommandHandler):
         return False
 
     def say(self, status: int, error: str | None = None, **fields: Any) -> None:
-        """The command's answer, which is reported, too."""
+        """Send the command's answer, and write its result to the log and the audit log."""
         self.report(status, succeeded=error is None)
         self.reply(status, commands.answer(self.command, fields, error))
 
@@ -108,7 +109,8 @@ class ShedHandler(ActionHandler):
 
 
 def _percentage(body: bytes) -> int:
-    """Raises ValueError with Apache ZooKeeper's text."""
+    """Return the percentage in the body of a request. Raises ValueError with Apache ZooKeeper's
+    text."""
     if not body:
         raise ValueError("Request body is required")
     try:
@@ -130,7 +132,7 @@ def _percentage(body: bytes) -> int:
 FORMAT: Final = "apache"
 PIECE_BYTES: Final = 256 << 10
 PIECE_WITHIN_S: Final = 60.0
-"""A client that does not take a piece in that time is left."""
+"""The time within which a client must read each piece of a snapshot, or is disconnected."""
 
 SNAPSHOT_MAX: Final = 1 << 40
 UPLOAD_WITHIN_S: Final = 3600.0
@@ -177,7 +179,7 @@ class SnapshotHandler(ActionHandler):
             self.say(200)
 
     async def send_file(self, path: Path, size: int) -> None:
-        """The body, at the pace at which the client reads."""
+        """Send a snapshot file as the body, at the pace at which the client reads."""
         self.report(200, succeeded=True)
         self.set_header("Content-Type", "application/octet-stream")
         self.set_header("Content-Length", str(size))
@@ -216,7 +218,7 @@ class RestoreHandler(ActionHandler):
         self.path = self.site.config.data_dir / f"restore-{self.ident}.tmp"
 
     async def prepare(self) -> None:
-        """Before the body is read: may it be?"""
+        """Check that the restore is allowed, before the body is read."""
         await super().prepare()
         if self.caller is None or not await self.is_serving():
             return
@@ -245,8 +247,8 @@ class RestoreHandler(ActionHandler):
             await asyncio.to_thread(self.file.write, chunk)
 
     def _begins_well(self) -> bool:
-        """Whether the body begins as a snapshot does; if not, the answer is written, and what still
-        comes is not kept."""
+        """Return whether the body begins like a snapshot. If it does not, the error is written, and
+        the rest of the body is discarded."""
         self.looked = True
         try:
             recognize(self.beginning[:HEAD_BYTES], BODY)

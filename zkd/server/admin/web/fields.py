@@ -40,7 +40,7 @@ HEX: Final = re.compile("[0-9a-f]*")
 
 
 def everything(paths: list[str], readable: bool) -> set[str]:
-    """`CommandInput.visible` on a server without logins."""
+    """Return all paths. This is `CommandInput.visible` on a server without logins."""
     return set(paths)
 
 
@@ -220,7 +220,7 @@ def monitor_of(seen: CommandInput) -> Fields:
 
 
 def nothing(seen: CommandInput) -> Fields:
-    """ruok, and commands that only do something."""
+    """Return no fields, for ruok and for commands that only act."""
     return {}
 
 
@@ -343,7 +343,8 @@ def observers(seen: CommandInput) -> Fields:
 
 
 def _client(seen: CommandInput, line: ServerLine) -> str:
-    """The client port of a server; of one whose line names none it is known to itself alone."""
+    """Return the client address of a server. If its line has none, only that server itself knows
+    the address."""
     if line.client is not None:
         return address(line.client.host, line.client.port)
     if line.id == seen.config.my_id and seen.config.listen_port != -1:

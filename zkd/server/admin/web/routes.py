@@ -127,7 +127,8 @@ class AdminApplication(Application):
             return site.config.admin_rate_limiter_interval / 1000
 
         def snapshot_interval_s() -> float:
-            """Apache ZooKeeper takes the same number for microseconds here (`SnapshotCommand`)."""
+            """Return the least time between two snapshots. Apache ZooKeeper reads the configured
+            number as microseconds here (`SnapshotCommand`)."""
             return interval_s() / 1000
 
         self._arguments: dict[type[Handler], dict[str, Any]] = {

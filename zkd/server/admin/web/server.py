@@ -37,7 +37,7 @@ class WebServer:
     """The thread of the admin server. Start it once; `stop` may be called from another thread."""
 
     def __init__(self, site: Site, listeners: Sequence[socket.socket] = ()) -> None:
-        """`listeners`: the port's sockets, if they are there already."""
+        """Prepare the thread. `listeners` are the port's sockets, if they are already bound."""
         self._site = site
         self._listeners = listeners
         self._config = site.config
@@ -51,7 +51,7 @@ class WebServer:
         self._thread.start()
 
     def stop(self, timeout_s: float) -> None:
-        """End all connections; what does not end in time is left behind."""
+        """Close all connections. The thread is abandoned if it does not end in time."""
         loop, ending = self._loop, self._ending
         if loop is not None and ending is not None:
             loop.call_soon_threadsafe(ending.set)
@@ -177,7 +177,7 @@ class AdminPort(HTTPServer):
             del self._open[client]
 
     async def _begin(self, stream: IOStream, address: tuple[Any, ...]) -> None:
-        """Find out what the client speaks, then serve it."""
+        """Detect whether a new connection uses TLS, and serve it."""
         assert self._tls is not None
         try:
             async with asyncio.timeout(FIRST_BYTE_WITHIN_S):
@@ -202,7 +202,8 @@ class AdminPort(HTTPServer):
 
 
 async def _first_byte(sock: socket.socket) -> int:
-    """The first byte that comes, which stays to be read; -1 at the end."""
+    """Return the first byte of a connection without consuming it; -1 if the connection has
+    ended."""
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     loop.add_reader(sock, readable.set)

@@ -29,8 +29,8 @@ CODES: Final = {401: int(Err.AUTH_FAILED), 403: int(Err.NO_AUTH)}
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """`operation`: the first name of the command, or the path of a page without its slash.
-    `identities`: the login's identities, () without one. `status`: of HTTP."""
+    """A finished request. `operation` is the first name of the command, or the path of a page
+    without its slash. `identities` is empty without a login. `status` is the HTTP status."""
 
     operation: str
     address: str
@@ -55,11 +55,11 @@ class Trail:
         self._dispatcher: AuditDispatcher | None = None
 
     def write(self, done: Done) -> None:
-        """Report what has ended. Never blocks."""
+        """Write a finished request to the log and the audit log. This method never blocks."""
         self._thread.submit(self._guarded, self._write, done, int(time.time() * 1000))
 
     def stop(self) -> None:
-        """Write out what is queued; leave behind what does not end in time."""
+        """Write the queued events. A sink that does not finish in time is abandoned."""
         with contextlib.suppress(TimeoutError):
             self._thread.submit(self._guarded, self._stop).result(2 * STOP_LIMIT_S)
 
