@@ -60,17 +60,17 @@ _OF_OPTION = {"n": quotas.COUNT, "b": quotas.BYTES, "N": quotas.COUNT_HARD, "B":
 
 @dataclass(frozen=True)
 class Typist:
-    """The person who types the commands at a terminal. `always`: agree to every question."""
+    """The person who types the commands at a terminal. `always`: agree to every prompt."""
 
     always: bool = False
 
-    def agrees(self, question: str) -> bool:
+    def agrees(self, text: str) -> bool:
         """Ask for yes or no."""
-        return self.always or click.confirm(question, err=True)
+        return self.always or click.confirm(text, err=True)
 
-    def secret(self, question: str) -> str:
+    def secret(self, text: str) -> str:
         """Ask for a password, which is not shown."""
-        return str(click.prompt(question.rstrip(": "), hide_input=True, err=True))
+        return str(click.prompt(text.rstrip(": "), hide_input=True, err=True))
 
 
 class Surroundings(FollowingShell, Protocol):

@@ -37,11 +37,11 @@ class SafeHistory(FileHistory):
 class _PromptTypist(Typist):
     """A typist who is asked by prompt_toolkit, which has the terminal."""
 
-    def agrees(self, question: str) -> bool:
-        return self.always or prompt(f"{question} [y/N]: ").strip().lower() in ("y", "yes")
+    def agrees(self, text: str) -> bool:
+        return self.always or prompt(f"{text} [y/N]: ").strip().lower() in ("y", "yes")
 
-    def secret(self, question: str) -> str:
-        return prompt(question, is_password=True)
+    def secret(self, text: str) -> str:
+        return prompt(text, is_password=True)
 
 
 class ShellCompleter(Completer):

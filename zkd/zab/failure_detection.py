@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
-from zkd.base.jute.election import ABSENT, CALL, OVER, PRESENT, QUESTION, SILENT, Doubt
+from zkd.base.jute.election import ABSENT, CALL, OVER, POLL, PRESENT, SILENT, Doubt
 from zkd.zab.electing.election import Election
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.leading.leader import Leader, LeaderPhase
@@ -217,7 +217,7 @@ class Suspicion:
     """The protocol by which the voters agree that a leader is silent. Outputs go to `state.out`.
 
     A learner leaves before syncLimit only if a quorum does not hear the leader. Until then it keeps
-    its role and repeats QUESTION to the voters. A voter answers SILENT if it does not hear that
+    its role and repeats POLL to the voters. A voter answers SILENT if it does not hear that
     leader either, and OVER if it serves in a later epoch. A voter that learns of the end of its
     epoch sends OVER to all members, once. Only servers that run zkd get these messages.
     """
@@ -259,7 +259,7 @@ class Suspicion:
                 self._introduce()
             self._send(
                 self._election.electorate.voters,
-                Doubt(QUESTION, role.leader, role.epoch, state.now_ms),
+                Doubt(POLL, role.leader, role.epoch, state.now_ms),
             )
         else:
             self._since_ms = None
@@ -278,11 +278,11 @@ class Suspicion:
                 self._notify(sid)
 
     def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
-        """Handle a message of `sid` about a silent leader: a query (QUESTION), agreement (SILENT),
+        """Handle a message of `sid` about a silent leader: a query (POLL), agreement (SILENT),
         or the end of the leader's epoch (OVER). `serves`: this server serves clients in `role`."""
         if not self._state.settings.heartbeat_timeout_ms or not self._runs_zkd(sid):
             return
-        if doubt.kind == QUESTION:
+        if doubt.kind == POLL:
             self._answer(sid, doubt, role, serves)
         elif sid not in self._election.electorate.voters:
             return

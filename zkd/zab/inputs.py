@@ -192,7 +192,7 @@ class LearnerSync:
 
 @dataclass(frozen=True, slots=True)
 class RevalidateAnswer:
-    """The session tracker's answer to a learner's question whether `session` is valid."""
+    """The session tracker's answer to a learner's request to revalidate `session`."""
 
     conn: int
     session: int

@@ -25,8 +25,8 @@ GUESSES_MAX: Final = 10
 class Verdict:
     """An answer of the directory.
 
-    - `asked_at`: the monotonic time before the question was sent.
-    - `bound_at`: that time for the latest question that sent the password.
+    - `asked_at`: the monotonic time before the lookup was sent.
+    - `bound_at`: that time for the latest lookup that sent the password.
     - `genuine`: whether the directory has ever accepted the credential.
     - `guesses`: keys of the user's credentials that got no answer; the user's verdicts share it.
     """
@@ -77,8 +77,8 @@ class Cache:
     ) -> Verdict:
         """Return the verdict if it is fresh, or else the result of `ask`, which gets the verdict.
 
-        A verdict is fresh if its question is not older than the monotonic time `oldest`. If
-        `needs_bind` holds, only a question with a bind counts. Concurrent calls for one credential
+        A verdict is fresh if its lookup is not older than the monotonic time `oldest`. If
+        `needs_bind` holds, only a lookup with a bind counts. Concurrent calls for one credential
         share one call of `ask`, and its exception.
         """
         key = self._key(credential)

@@ -1,4 +1,4 @@
-"""Questions to a server that need no user. Import this only after `library.is_ready`."""
+"""Checks of a server that need no user. Import this only after `library.is_ready`."""
 
 from __future__ import annotations
 

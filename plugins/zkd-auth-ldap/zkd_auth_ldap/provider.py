@@ -1,4 +1,4 @@
-"""The scheme `ldap`. All times of a login count from the question to the directory.
+"""The scheme `ldap`. All times of a login count from the lookup to the directory.
 
 Therefore a login that the cache answers is checked again, and ends, as early as the first login.
 """

@@ -77,7 +77,7 @@ class Answer:
 
     @property
     def can_wait(self) -> bool:
-        """Whether the question can be repeated without an effect on the account."""
+        """Whether the lookup can be repeated without an effect on the account."""
         return self.state.tracked or (isinstance(self.outcome, Refusal) and self.outcome.repeatable)
 
     @property

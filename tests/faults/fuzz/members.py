@@ -81,7 +81,7 @@ def extension_packets() -> Iterator[bytes]:
     packets: list[quorum.Packet] = [
         (Kind.NEIGHBOUR, 0, status.encode(), None),
         (Kind.SIDE, 0, b"side 1 1 1", None),
-        (Kind.QUESTION, 1, None, None),
+        (Kind.QUORUM_CHECK, 1, None, None),
         (Kind.FEEDS, 0, neighbors.feeds((5,)), None),
         (Kind.MOVED, 0, neighbors.moved(SESSION, 1), None),
         (Kind.BEAT, 400, quorum.beat(300, False), None),

@@ -326,7 +326,7 @@ def heartbeats(data: bytes) -> None:
 
 
 def members_beat() -> Iterator[bytes]:
-    for kind in (election.QUESTION, election.SILENT, election.OVER):
+    for kind in (election.POLL, election.SILENT, election.OVER):
         yield b"\0" + election.Doubt(kind, 3, 1, 400).encode()
     for sent_ms in (0, 400, (1 << 63) - 1):
         yield b"\0" + quorum.encode(Kind.BEAT, sent_ms, quorum.beat(300, not sent_ms))

@@ -65,8 +65,8 @@ def test_a_report_on_a_side_connection_waits_for_no_proposal() -> None:
     hand.propose(b"large")
     outputs = hand.packets(SIDE, packet(Kind.PING, 5, touches({9: 4000})))
     assert outputs[0] == o.Touched(MAIN, [(9, 4000)])
-    assert (sent(outputs, SIDE), sent(outputs, MAIN)) == ([(Kind.QUESTION, 1)], [])
-    assert sent(hand.packets(SIDE, packet(Kind.QUESTION, 1)), SIDE) == [(Kind.SYNC, 5)]
+    assert (sent(outputs, SIDE), sent(outputs, MAIN)) == ([(Kind.QUORUM_CHECK, 1)], [])
+    assert sent(hand.packets(SIDE, packet(Kind.QUORUM_CHECK, 1)), SIDE) == [(Kind.SYNC, 5)]
 
 
 def test_a_side_connection_that_was_not_offered_is_closed_and_no_other() -> None:

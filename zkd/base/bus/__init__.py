@@ -6,7 +6,7 @@
     semaphore.py   the semaphore by which a receiver releases that memory
     polling.py     the busy polling with which a standalone server avoids wake-ups
     places.py      the paths of the sockets
-    queries.py     what a QUERY can ask or order; questions.py collects the replies
+    queries.py     what a QUERY can ask or order; open_queries.py collects the replies
 
 Messages hold only plain tuples, lists, dictionaries, numbers, bytes, str and None. To add one,
 give it a class and a number in messages.py, and a handler in its receiver.

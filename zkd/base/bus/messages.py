@@ -22,7 +22,7 @@ Who sends what to whom:
     admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
     front-end -> front-end COUNTS, TENANTS
-    anyone    -> anyone    QUERY, REPLY (questions and orders: zkd/base/bus/queries.py)
+    anyone    -> anyone    QUERY, REPLY (queries and orders: zkd/base/bus/queries.py)
 
 Each start of a process is a launch. The supervisor numbers the launches, and an inbox is named
 after that number, so a message for an earlier launch never reaches a later one. Incarnations are

@@ -39,13 +39,13 @@ FOLLOWING: Final = 1
 LEADING: Final = 2
 OBSERVING: Final = 3
 
-QUESTION: Final = 1
+POLL: Final = 1
 SILENT: Final = 2
 OVER: Final = 3
 CALL: Final = 4
 PRESENT: Final = 5
 ABSENT: Final = 6
-"""The kinds of `Doubt`, by which members detect failures. QUESTION asks "do you hear the leader?";
+"""The kinds of `Doubt`, by which members detect failures. POLL asks "do you hear the leader?";
 SILENT answers no, and OVER that the leader's epoch has ended. CALL asks "do you have or expect the
 same leader as I do?"; PRESENT answers yes, and ABSENT no."""
 

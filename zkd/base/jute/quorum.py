@@ -55,7 +55,7 @@ class Kind:
     HAND_OVER: Final = 0x7A02
     REACH: Final = 0x7A03
     SIDE: Final = 0x7A10
-    QUESTION: Final = 0x7A11
+    QUORUM_CHECK: Final = 0x7A11
     IDENTITY: Final = 0x7A12
     BEAT: Final = 0x7A20
     SNAP_BEGIN: Final = 0x7A30

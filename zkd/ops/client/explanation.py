@@ -116,7 +116,7 @@ def explanation(operation: str, path: str, evidence: Evidence) -> Explanation:
 
 
 class _Inquiry:
-    """One question, and what is known about the server."""
+    """One operation to explain, and what is known about the server."""
 
     def __init__(self, operation: str, path: str, evidence: Evidence) -> None:
         self.evidence, self.config, self.registry = evidence, evidence.config, evidence.registry

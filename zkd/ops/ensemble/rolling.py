@@ -279,7 +279,7 @@ class StopWatch:
 
     def __init__(self, before: ServerStatus, access: Access) -> None:
         self.silent = False
-        """Whether the last question got no answer."""
+        """Whether the last probe got no answer."""
         self._before, self._timeout_s, self._tls = before, access.timeout_s, access.context()
         self._began = time.monotonic()
         self._closes = 0

@@ -20,9 +20,9 @@ from zmq import ZMQError
 
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import decode
+from zkd.base.bus.open_queries import ANSWER_LIMIT_S, OpenQueries
 from zkd.base.bus.places import place
 from zkd.base.bus.queries import Flush, Query, Reply, Statistics
-from zkd.base.bus.questions import ANSWER_LIMIT_S, Questions
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.runtime import of_a_running_server
@@ -167,20 +167,20 @@ def asking(
     name, launch = f"console {os.getpid()}", next(_LAUNCHES) % 1_000_000 + 1
     bus = Bus(name, launch, folder)
     bus.launches = launches
-    questions = Questions(bus)
+    open_queries = OpenQueries(bus)
 
     def wait(within_s: float, names: Collection[str]) -> dict[str, Reply]:
         end = began + within_s
-        while not question.missing.isdisjoint(names) and (left := end - time.monotonic()) > 0:
+        while not pending.missing.isdisjoint(names) and (left := end - time.monotonic()) > 0:
             if frame := bus.inbox.recv(left):
-                questions.take_reply(decode(frame))
-        return question.answers
+                open_queries.take_reply(decode(frame))
+        return pending.answers
 
     try:
         if os.getuid() == 0:  # the server's user has to be able to answer
             owner = folder.stat()
             os.chown(place(folder, name, launch), owner.st_uid, owner.st_gid)
-        question = questions.ask(query, launches, lambda _: None)
+        pending = open_queries.ask(query, launches, lambda _: None)
         began = time.monotonic()
         yield wait
     finally:

@@ -4,7 +4,7 @@ Its main loop waits for no plugin: whatever can block has a thread.
 
 | thread | work | modules |
 |---|---|---|
-| main | queries to the other processes; own metrics | `process`, `questions`, `metrics` |
+| main | queries to the other processes; own metrics | `process`, `thread_queries`, `metrics` |
 | web | the admin server, an asyncio loop with tornado | `web/`; `gate` authorizes requests |
 | console | samples for the charts; the API's routes run in pools | `console/` |
 | one per plugin | commit observers, exporters, traces | `observers`, `exporters`, `traces` |

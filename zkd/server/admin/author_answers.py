@@ -123,7 +123,7 @@ def authors(state: MemberState, question: Any) -> dict[str, Any]:
 def _reports(state: MemberState) -> tuple[list[Reply], bool]:
     """The front-ends' last callers and applied zxids, and whether all front-ends have answered."""
     names = list(living(state.runtime_dir(), "frontend"))
-    answers = state.questions.wait(Statistics(["callers"]), names)
+    answers = state.queries.wait(Statistics(["callers"]), names)
     reports = [answer for name, answer in answers.by_name.items() if name in names]
     return reports, bool(reports) and not answers.missing
 

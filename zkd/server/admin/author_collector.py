@@ -19,7 +19,7 @@ from zkd.ops.local import members
 from zkd.ops.local.authors import CALLERS, callers_of, range_question, ranges_of
 from zkd.ops.local.members import Silence
 from zkd.server.admin.history import Recorder, failure_fields
-from zkd.server.admin.questions import ThreadQuestions
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.storage.files import HISTORY_NAME
 from zkd.telemetry.logs import Log
 
@@ -36,10 +36,10 @@ class AuthorCollector:
     methods."""
 
     def __init__(
-        self, config: Config, log: Log, recorder: Recorder, questions: ThreadQuestions
+        self, config: Config, log: Log, recorder: Recorder, queries: ThreadQueries
     ) -> None:
         self._config, self._log, self._recorder = config, log, recorder
-        self._questions = questions
+        self._queries = queries
         self._silent: set[int] = set()
         self._unfinished: set[int] = set()
         """The former members whose position has just changed. Each needs another round."""
@@ -113,7 +113,7 @@ class AuthorCollector:
         self._unfinished = moved - asked - left_out
 
     def _ask_peer(self, query: AskMembers) -> Reply | None:
-        return self._questions.wait(query, ["peer"]).by_name.get("peer")
+        return self._queries.wait(query, ["peer"]).by_name.get("peer")
 
     def _stored(self, upto: int) -> list[tuple[int, int]]:
         """The ranges of the transactions that this member has, each as `after` and `upto`."""

@@ -19,7 +19,7 @@ from zkd.ops.local.tenants import tenants_in
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.own_views import OwnViews, fullest_disk, readable_events
-from zkd.server.admin.questions import ThreadQuestions
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import contacts_in
@@ -36,7 +36,7 @@ class MemberState:
     config: Config
     admin_port: int
     """The port of the admin server; 0 if it is not known."""
-    questions: ThreadQuestions
+    queries: ThreadQueries
     recorder: Recorder
     runtime_dir: Callable[[], Path]
     """Returns the present directory of the server's sockets."""
@@ -54,7 +54,7 @@ def contacts(state: MemberState, _: Any) -> dict[str, Any]:
 
 def tenants(state: MemberState, _: Any) -> dict[str, Any]:
     """The rows of `zkd tenants`, and whether this server enforces the limits of storage."""
-    answers = state.questions.wait(Statistics(["metrics", "scrape"]))
+    answers = state.queries.wait(Statistics(["metrics", "scrape"]))
     if missing := [name for name in answers.missing if name != "storage"]:
         raise TimeoutError(f"no response from: {', '.join(missing)}")
     rows = tenants_in(merge(answer.get("metrics", {}) for answer in answers.by_name.values()))
@@ -99,7 +99,7 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
 def _load(state: MemberState) -> dict[str, Any]:
     """The role and the figures of `srvr`, which a member without a plain client port does not show
     to the other consoles."""
-    seen = Gathered.of(state.questions.wait(Statistics()).by_name, state.config.frontends)
+    seen = Gathered.of(state.queries.wait(Statistics()).by_name, state.config.frontends)
     peer: Mapping[str, Any] = seen.peer or {}
     frontends = seen.answered
     return {
@@ -136,7 +136,7 @@ def _host(config: Config, listened: str | None) -> str:
 
 
 def _symptoms(state: MemberState) -> Symptoms:
-    answers = state.questions.wait(Statistics(["metrics"])).by_name
+    answers = state.queries.wait(Statistics(["metrics"])).by_name
     return Symptoms.of(
         Gathered.of(answers, state.config.frontends),
         metrics=merge(answer["metrics"] for answer in answers.values() if "metrics" in answer),

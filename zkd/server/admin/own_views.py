@@ -19,7 +19,7 @@ from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
-from zkd.server.admin.questions import ThreadQuestions
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import Dump, merge
 from zkd.telemetry.status.connections import Connection, Paging
 from zkd.telemetry.status.events import TimelineEvent, latest_events, read_events
@@ -42,10 +42,10 @@ class OwnViews:
     """The answers, and the recent readings that all who ask share. Each topic is the method of the
     same name."""
 
-    def __init__(self, config: Config, questions: ThreadQuestions) -> None:
+    def __init__(self, config: Config, queries: ThreadQueries) -> None:
         self._config = config
-        self._questions = questions
-        self.frontends = FrontEnds(config, questions)
+        self._queries = queries
+        self.frontends = FrontEnds(config, queries)
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)
@@ -87,7 +87,7 @@ class OwnViews:
 
     def _with_main_users(self, rows: list[Connection]) -> list[Connection]:
         query = Statistics(owners=[row["session"] for row in rows])
-        answers = self._questions.wait(query, self.frontends.names).by_name.values()
+        answers = self._queries.wait(query, self.frontends.names).by_name.values()
         users = {
             key: user for answer in answers for key, (_, user) in answer.get("owners", {}).items()
         }
@@ -149,7 +149,7 @@ class OwnViews:
         return {"requests": [request for part in parts for request in part]}
 
     def _read_metrics(self) -> Dump:
-        answers = self._questions.wait(Statistics(["metrics", "scrape"]))
+        answers = self._queries.wait(Statistics(["metrics", "scrape"]))
         return merge(answer.get("metrics", {}) for answer in answers.by_name.values())
 
     # -- events --------------------------------------------------------------------------------

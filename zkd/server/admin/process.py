@@ -36,8 +36,8 @@ from zkd.server.admin.member_reports import MemberState
 from zkd.server.admin.metrics import AdminMetrics, CounterTotals, as_families
 from zkd.server.admin.observers import ObservedLog, ObserverRunner, pages_of
 from zkd.server.admin.own_views import OwnViews
-from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.server.admin.traces import TraceRunner
 from zkd.server.child import ALIVE_INTERVAL_S, TRIM_INTERVAL_S, Child
 from zkd.telemetry import logs
@@ -94,22 +94,22 @@ class Admin:
         registry.gauge_set("zkd_revocation_problems", self.certificates.list_problems)
         child.plugins.metrics.register(registry.read_set)
         self.sums = CounterTotals()
-        self.questions = questions = ThreadQuestions(self.bus, self._reply)
+        self.queries = queries = ThreadQueries(self.bus, self._reply)
         config, log, sockets = self.config, self.log, lambda: child.runtime_dir
         count_failure = partial(self.metrics.count, "snapshot_error_count")
-        self.snapshots = Snapshots(config, log, questions, count_failure, sockets)
+        self.snapshots = Snapshots(config, log, queries, count_failure, sockets)
         self.recorder = Recorder(config, log, registry)
-        self.views = OwnViews(config, questions)
-        self._authors = AuthorCollector(config, log, self.recorder, questions)
+        self.views = OwnViews(config, queries)
+        self._authors = AuthorCollector(config, log, self.recorder, queries)
         self.recorder.collect = self._authors.collect
         ports = (listener.getsockname()[1] for listener in child.admin_listeners)
         port = next(ports, config.admin_server_port)
         state = MemberState(
-            config, port, questions, self.recorder, sockets, self.views, self._authors
+            config, port, queries, self.recorder, sockets, self.views, self._authors
         )
         self._answering = Answering(state, self.bus, self.log)
         self._event_recorder = EventRecorder(child)
-        self.traces = TraceRunner(config, log, registry, questions.ask_named, child.plugins.imports)
+        self.traces = TraceRunner(config, log, registry, queries.ask_named, child.plugins.imports)
         self._kept: int | None = None
         """The zxid above which this launch of storage was last asked to keep the log."""
         self.site: Site | None = None
@@ -124,7 +124,7 @@ class Admin:
         child = self.child
         self._event_recorder.start()
         control = child.control.fileno()
-        wake = self.questions.wake
+        wake = self.queries.wake
         sockets = [(self.bus.inbox.socket, zmq.POLLIN), (control, zmq.POLLIN), (wake, zmq.POLLIN)]
         child.ready()
         self._start_web()
@@ -136,7 +136,7 @@ class Admin:
         threading.Thread(target=self._load, name="plugins", daemon=True).start()
         collected = time.monotonic()
         while not child.stopping:
-            timeout_s = self.questions.timeout_s(WAIT_S)
+            timeout_s = self.queries.timeout_s(WAIT_S)
             began = time.monotonic()
             ready = zmq.zmq_poll(sockets, int(timeout_s * 1000) + 1)
             if not ready:
@@ -157,7 +157,7 @@ class Admin:
             self._take_loaded()
             self._drain()
             self._ask_to_keep()
-            self.questions.send_and_end()
+            self.queries.send_and_end()
             logs.tick()
         self._stop()
 
@@ -171,7 +171,7 @@ class Admin:
             self.site = Site(
                 self.config,
                 self.log,
-                self.questions,
+                self.queries,
                 Schemes(self.config, self.child.plugins),
                 self.snapshots,
                 self.metrics,
@@ -198,7 +198,7 @@ class Admin:
             elif isinstance(message, messages.TracesMessage):
                 self.traces.take(message.samples)
             elif isinstance(message, messages.ReplyMessage):
-                self.questions.take_reply(message)
+                self.queries.take_reply(message)
             elif isinstance(message, messages.QueryMessage):
                 self._on_query(message)
 
@@ -261,9 +261,9 @@ class Admin:
             self._loaded.put(loaded)
         except Exception as error:  # noqa: BLE001  the thread's main loop; raised in the process's
             self._loaded.put(error)
-            os.eventfd_write(self.questions.wake, 1)
+            os.eventfd_write(self.queries.wake, 1)
             return
-        os.eventfd_write(self.questions.wake, 1)
+        os.eventfd_write(self.queries.wake, 1)
         if self.site is not None:
             self.site.pages = pages_of(loaded.observers, loaded.faults)
 
@@ -321,7 +321,7 @@ class Admin:
         """Return the metrics of the whole server. A process that does not answer in time counts
         with its last values. Any thread but the main thread may call this method. Raises
         TimeoutError if the main loop is stalled."""
-        answers = self.questions.wait(Statistics(["metrics", "scrape"]))
+        answers = self.queries.wait(Statistics(["metrics", "scrape"]))
         if answers.missing:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)

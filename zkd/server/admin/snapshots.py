@@ -23,7 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config, keys
 from zkd.config.derived import rank_among_members
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
-from zkd.server.admin.questions import ThreadQuestions
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
 from zkd.telemetry.logs import Log
@@ -46,7 +46,7 @@ class Snapshots:
         self,
         config: Config,
         log: Log,
-        questions: ThreadQuestions,
+        queries: ThreadQueries,
         failed: Callable[[], None],
         runtime_dir: Callable[[], Path],
     ) -> None:
@@ -54,7 +54,7 @@ class Snapshots:
         self._config = config
         self._runtime_dir = runtime_dir
         self._log = log
-        self._questions = questions
+        self._queries = queries
         self._failed = failed
         self._one = threading.Lock()
         self._ending = threading.Event()
@@ -85,7 +85,7 @@ class Snapshots:
         None for a standalone server."""
         if self._config.standalone:
             return None
-        answers = self._questions.wait(Statistics()).by_name.values()
+        answers = self._queries.wait(Statistics()).by_name.values()
         return max((answer.get("applied", 0) for answer in answers), default=0)
 
     def _run(self, job: dict[str, Any]) -> dict[str, Any]:

@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any, Final
 
 from zkd.base import budget
+from zkd.base.bus.open_queries import OpenQuery
 from zkd.base.bus.queries import Query, Statistics
-from zkd.base.bus.questions import OpenQuestion
 from zkd.config import Config
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
@@ -37,7 +37,7 @@ EXPORT_EVERY_S: Final = 1.0
 IMPORT_LIMIT_S: Final = 300.0
 """Traces are often switched on under overload, when the admin process gets little CPU time."""
 
-Ask = Callable[[Query, Sequence[str], Callable[[OpenQuestion], None]], None]
+Ask = Callable[[Query, Sequence[str], Callable[[OpenQuery], None]], None]
 
 
 class TraceRunner:
@@ -82,8 +82,8 @@ class TraceRunner:
         if self._thread.is_alive():
             self._thread.join(timeout_s)
 
-    def _put_writes(self, writes: Sequence[TracedRequest], question: OpenQuestion) -> None:
-        steps = [answer.get("steps", {}) for answer in question.answers.values()]
+    def _put_writes(self, writes: Sequence[TracedRequest], pending: OpenQuery) -> None:
+        steps = [answer.get("steps", {}) for answer in pending.answers.values()]
         for sample in writes:
             moments = {name: at for step in steps for name, at in step.get(sample.zxid, {}).items()}
             self._put(sample, moments)

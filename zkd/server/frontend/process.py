@@ -13,7 +13,7 @@ from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import GONE, HOLD, NO_GRANT, decode
-from zkd.base.bus.questions import Questions
+from zkd.base.bus.open_queries import OpenQueries
 from zkd.base.bus.sockets import Outbox
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.units import hexadecimal
@@ -198,13 +198,13 @@ class FrontEndProcess:
     def _build_sessions(self) -> None:
         """Build the parts that answer queries, four-letter words and handshakes, and `Commits`."""
         child, reporters = self.child, self.reporters
-        self.questions = Questions(self.bus)
+        self.open_queries = OpenQueries(self.bus)
         console = ConsoleQueries(
             child.name, self.auth, self.clients, self.grant, self.replica, self.writes,
             reporters.slow_requests,
         )
         self.queries: QueryHandler = QueryHandler(
-            child, self.loop, self.log, self.questions, self.clients, self.grant, self.replica,
+            child, self.loop, self.log, self.open_queries, self.clients, self.grant, self.replica,
             self.admission, self.to_peer, self.writes, self.from_peer, self.resumption, reporters,
             console,
         )
@@ -308,7 +308,7 @@ class FrontEndProcess:
             messages.CountsMessage: lambda m: self.admission.set_counts_of(m.name, m.counts),
             messages.TenantsMessage: lambda m: self.tenants.take_reports(m.name, m.reports),
             messages.QueryMessage: lambda query: self.bus.answer(query, self.queries.reply),
-            messages.ReplyMessage: self.questions.take_reply,
+            messages.ReplyMessage: self.open_queries.take_reply,
         }
 
     def take_messages(self, timeout_s: float = 0.0) -> None:

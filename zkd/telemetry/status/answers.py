@@ -80,7 +80,7 @@ class FrontEnd(TypedDict):
     applied: NotRequired[int]
     """The zxid up to which it serves."""
     shed: NotRequired[int]
-    """Connections that were closed because the question said so."""
+    """Connections that were closed because the query ordered it."""
     connections: NotRequired[list[ConnectionStats]]
     watches_by_session: NotRequired[dict[int, list[str]]]
     metrics: NotRequired[dict[str, Any]]

@@ -5,7 +5,7 @@ counts as an ack. A proposal stays in memory until it is committed and durable h
 
 A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
 followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
-numbered quorum check (a *question*): QUESTION, or else PING, which Apache's learners answer in
+numbered quorum check: QUORUM_CHECK, or else PING, which Apache's learners answer in
 order. A report of session activity needs the same check, but waits for no commit.
 
 Source: `Leader.java`; docs/development/quorum-protocol.md 8.
@@ -38,10 +38,10 @@ CUT_OFF_TIMEOUTS: Final = 2
 class AwaitingQuorum:
     """A sync or a lease renewal that waits for proof that a quorum still follows the leader."""
 
-    def __init__(self, zxid: int, question: int, conn: int | None, tag: int) -> None:
+    def __init__(self, zxid: int, check: int, conn: int | None, tag: int) -> None:
         self.zxid = zxid
         """The last proposal when the request arrived. A sync also waits for its commit."""
-        self.question = question
+        self.check = check
         """The number of the next check that a quorum still follows, which the request awaits."""
         self.conn = conn
         """The connection of the learner that has asked; None if this server has asked."""
@@ -61,7 +61,7 @@ class Broadcast:
 
         self.syncs: list[AwaitingQuorum] = []
         self._reports: deque[AwaitingQuorum] = deque()
-        self._question = 0
+        self._check = 0
         """The number of the last check whether a quorum still follows this leader."""
         self._followed = 0
         """The last zxid of this epoch that a quorum has acknowledged; 0 before the first."""
@@ -204,13 +204,13 @@ class Broadcast:
     def sync(self, conn: int | None, tag: int) -> None:
         """Answer a client's sync() once all present proposals are committed and a quorum has shown
         that it still follows. `conn`: the forwarding learner; None for this server's client."""
-        self.syncs.append(AwaitingQuorum(self.proposed, self._question + 1, conn, tag))
+        self.syncs.append(AwaitingQuorum(self.proposed, self._check + 1, conn, tag))
         self.ask_quorum()
 
     def report(self, side: int | None, tag: int) -> None:
         """Confirm report `tag` of active sessions once a quorum shows that it still follows.
         `side`: the reporting learner's second connection; None for this server's own report."""
-        self._reports.append(AwaitingQuorum(self.proposed, self._question + 1, side, tag))
+        self._reports.append(AwaitingQuorum(self.proposed, self._check + 1, side, tag))
         self.ask_quorum()
 
     def ask_quorum(self) -> None:
@@ -218,12 +218,12 @@ class Broadcast:
         and answer those that an earlier check covers. Only one check runs at a time."""
         if not self.syncs and not self._reports:
             return
-        wanted = self.syncs[-1].question if self.syncs else 0
+        wanted = self.syncs[-1].check if self.syncs else 0
         if self._reports:
-            wanted = max(wanted, self._reports[-1].question)
-        if wanted > self._question == self._quorum_answered():
-            self._question += 1
-            packet = (Kind.QUESTION, self._question, None, None)
+            wanted = max(wanted, self._reports[-1].check)
+        if wanted > self._check == self._quorum_answered():
+            self._check += 1
+            packet = (Kind.QUORUM_CHECK, self._check, None, None)
             for handler in self._learners.in_phase(HandlerPhase.LIVE):
                 if handler.observer:
                     continue
@@ -240,11 +240,11 @@ class Broadcast:
         """The number of the last "do you still follow?" query that a quorum has answered."""
         learners = self._learners
         answers = {
-            handler.sid: min(handler.answered, self._question)
+            handler.sid: min(handler.answered, self._check)
             for handler in learners.in_phase(HandlerPhase.LIVE)
             if handler.sid is not None and not handler.observer
         }
-        answers[self._state.sid] = self._question
+        answers[self._state.sid] = self._check
         return max(0, joint_point(learners.with_oracle(self._state.verifiers), answers))
 
     def _answer_syncs(self) -> None:
@@ -253,7 +253,7 @@ class Broadcast:
         waiting: list[AwaitingQuorum] = []
         for sync in self.syncs:
             committed = sync.zxid <= (delivered if sync.conn is None else self.committed)
-            proven = sync.question <= answered or sync.zxid < self._followed
+            proven = sync.check <= answered or sync.zxid < self._followed
             if not committed or not proven:
                 waiting.append(sync)
             elif sync.conn is None:
@@ -264,7 +264,7 @@ class Broadcast:
 
     def _confirm_reports(self, answered: int) -> None:
         out, reports = self._state.out, self._reports
-        while reports and reports[0].question <= answered:
+        while reports and reports[0].check <= answered:
             report = reports.popleft()
             if report.conn is None:
                 out.append(Confirmed(report.tag))
@@ -342,4 +342,4 @@ class Broadcast:
             reason = "a proposal was not acknowledged within syncLimit"
             self._learners.drop(handler, reason, dead=True)
         else:
-            handler.ping(self.proposed, self._question, self.committed)
+            handler.ping(self.proposed, self._check, self.committed)

@@ -51,8 +51,8 @@ FORWARDING: Final = (HandlerPhase.SYNC, HandlerPhase.SYNCED, HandlerPhase.LIVE)
 class PendingPing:
     """A PING that the learner has not answered yet."""
 
-    def __init__(self, question: int, sent_ms: int, committed: int) -> None:
-        self.question = question
+    def __init__(self, check: int, sent_ms: int, committed: int) -> None:
+        self.check = check
         """The number of the leader's last check that a quorum still follows, at this PING."""
         self.sent_ms = sent_ms
         self.committed = committed
@@ -341,10 +341,10 @@ class LearnerHandler:
         state, oldest = self._state, self.oldest
         return oldest is not None and state.now_ms - oldest.sent_ms > state.settings.sync_ms
 
-    def ping(self, proposed: int, question: int, committed: int) -> None:
+    def ping(self, proposed: int, check: int, committed: int) -> None:
         """Send PING. After UPTODATE a learner answers every PING, in order."""
         if self.phase is HandlerPhase.LIVE:
-            self.pings.append(PendingPing(question, self._state.now_ms, committed))
+            self.pings.append(PendingPing(check, self._state.now_ms, committed))
         self.send((Kind.PING, proposed, None, None))
 
     def ping_answered(self) -> None:
@@ -352,7 +352,7 @@ class LearnerHandler:
         repeats the leader's last proposal, which an observer has not received."""
         if self.pings:
             ping = self.pings.popleft()
-            self.answered = max(self.answered, ping.question)
+            self.answered = max(self.answered, ping.check)
             self.read = max(self.read, ping.committed)
 
 

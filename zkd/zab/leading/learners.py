@@ -6,7 +6,7 @@ offer in SIDE, the first packet of the new connection.
 
     from the learner                            to the learner
     PING(number, touch table)                   SYNC(number): confirmed; not for the number 0
-    QUESTION(number): it still follows          QUESTION(number)
+    QUORUM_CHECK(number): it still follows      QUORUM_CHECK(number)
     ACK(the last zxid received)                 COMMIT(the last zxid committed), twice a tick
     BEAT (`heartbeats.py`)                      BEAT, from a leader or a relay
     FEEDS(its observers), from a relay
@@ -191,7 +191,7 @@ class Learners:
             self.touch_sessions(handler, data)
             if zxid:
                 confirm(conn, zxid)
-        elif kind == Kind.QUESTION:
+        elif kind == Kind.QUORUM_CHECK:
             handler.answered = max(handler.answered, zxid)
         elif kind == Kind.ACK:
             handler.read = max(handler.read, zxid)

@@ -229,7 +229,7 @@ class SessionReports:
             kind, zxid, data, _ = packet
             if kind == Kind.SYNC:
                 self._confirm(min(zxid, self._sent), read_delay(data))
-            elif kind == Kind.QUESTION:
+            elif kind == Kind.QUORUM_CHECK:
                 state.out.append(SendPackets(conn, (packet,)))
             elif kind == Kind.FULL:
                 self.full_member = zxid

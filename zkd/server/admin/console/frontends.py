@@ -13,28 +13,28 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.visibility import Homes, Visibility, above
 from zkd.server.admin.console.visibility import RawZnode as RawZnode
 from zkd.server.admin.gate import Requester
-from zkd.server.admin.questions import ThreadQuestions
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.tree.paths import ROOT, is_valid
 
 DEPTH_MAX: Final = 64
 """`visible` leaves out deeper paths."""
 LOOKUPS_MAX: Final = 2000
-"""The most znodes in one question to a front-end."""
+"""The most znodes in one query to a front-end."""
 SESSIONS_MAX: Final = 250
-"""The most sessions in one question to a front-end."""
+"""The most sessions in one query to a front-end."""
 
 
 class FrontEnds:
     """Asks the front-ends of this server. All methods block, and raise ApiError."""
 
-    def __init__(self, config: Config, questions: ThreadQuestions) -> None:
+    def __init__(self, config: Config, queries: ThreadQueries) -> None:
         self.names = [f"frontend {number + 1}" for number in range(config.frontends)]
         self._config = config
-        self._questions = questions
+        self._queries = queries
 
     def ask(self, names: Sequence[str], query: ConsoleQuery) -> list[Any]:
         """The answers of the given front-ends that answer in time, at least one."""
-        answers = self._questions.wait(query, only=names)
+        answers = self._queries.wait(query, only=names)
         replies = [answers.by_name[name] for name in names if name in answers.by_name]
         values = [reply["value"] for reply in replies if "value" in reply]
         if not values:

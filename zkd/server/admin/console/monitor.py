@@ -77,7 +77,7 @@ class Monitor:
             return self._store.peaks()
 
     def _take_sample(self) -> Gathered:
-        answers = self._site.questions.wait(Statistics(["sample", "ensemble"])).by_name
+        answers = self._site.queries.wait(Statistics(["sample", "ensemble"])).by_name
         now, time_ms = time.monotonic(), int(time.time() * 1000)
         if self._before is None:
             self._store = SampleStore(self._file.read())

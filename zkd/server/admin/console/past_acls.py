@@ -116,7 +116,7 @@ def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeRe
 
 
 # -- the ACLs of many znodes -----------------------------------------------------------------------
-# One pass reads the history backwards, and only as far as the questions require.
+# One pass reads the history backwards, and only as far as the lookups require.
 
 FEW_PATHS: Final = 500
 """With at most this many paths, only the transactions that contain one of them are decoded."""

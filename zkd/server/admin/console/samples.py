@@ -103,7 +103,7 @@ def _higher(value: float | None, other: float | None) -> float | None:
 SAMPLES_MIN: Final = 3
 """A rate or a latency is typical only if at least this number of samples have it."""
 ByProcess = Mapping[str, Mapping[str, Any]]
-"""The answers to a question for the part "sample", by the name of the process."""
+"""The answers to a query for the part "sample", by the name of the process."""
 
 
 def sample_values(before: ByProcess, now: ByProcess, seconds: float) -> dict[str, Any]:

@@ -20,8 +20,8 @@ from tornado.web import HTTPError, RequestHandler, stream_request_body
 
 from zkd.base import budget
 from zkd.base.addresses import is_within, parse_ip
+from zkd.base.bus.open_queries import ANSWER_LIMIT_S
 from zkd.base.bus.queries import Query
-from zkd.base.bus.questions import ANSWER_LIMIT_S
 from zkd.base.http_guard import HttpRefusal
 from zkd.config import Config
 from zkd.config.kinds import Network
@@ -32,8 +32,8 @@ from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.gate import Denied, Need, Requester
 from zkd.server.admin.metrics import AdminMetrics
 from zkd.server.admin.own_views import OwnViews
-from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
+from zkd.server.admin.thread_queries import SLACK_S, ThreadQueries
 from zkd.server.admin.web.buffers import BUSY, Buffers
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.guesses import GUESS_EVERY_S
@@ -70,7 +70,7 @@ class Site:
 
     config: Config
     log: Log
-    questions: ThreadQuestions
+    queries: ThreadQueries
     schemes: Schemes
     snapshots: Snapshots
     metrics: AdminMetrics
@@ -106,7 +106,7 @@ class Site:
             with contextlib.suppress(RuntimeError):  # the loop has ended
                 loop.call_soon_threadsafe(done.set)
 
-        answers = self.questions.ask(query, then)
+        answers = self.queries.ask(query, then)
         async with asyncio.timeout(ANSWER_LIMIT_S + SLACK_S):
             await done.wait()
         own = answers.by_name.get("admin", {})

@@ -66,7 +66,7 @@ class PageHandler(Handler):
             return
         self.site.busy += 1
         try:
-            answer = await self._in_thread(partial(self.page.answer, self._question(caller)))
+            answer = await self._in_thread(partial(self.page.answer, self._page_request(caller)))
             self.report(answer.status, succeeded=answer.status == 200)
             await self._send(answer, caller)
         except Denied as denied:
@@ -86,7 +86,7 @@ class PageHandler(Handler):
             await asyncio.sleep(TURN_S)
         return {}
 
-    def _question(self, caller: Requester) -> PageRequest:
+    def _page_request(self, caller: Requester) -> PageRequest:
         return PageRequest(
             {name: self.get_query_argument(name) for name in self.request.query_arguments},
             {name.lower(): value for name, value in self.request.headers.get_all()},

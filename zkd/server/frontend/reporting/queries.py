@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from zkd.base.bus import queries
+from zkd.base.bus.open_queries import ANSWER_LIMIT_S, OpenQueries, OpenQuery
 from zkd.base.bus.queries import (
     ConsoleQuery,
     Orders,
@@ -24,7 +25,6 @@ from zkd.base.bus.queries import (
     ShedConnections,
     Statistics,
 )
-from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
 from zkd.base.jute.names import OP_METRICS, WRITE_OPS
 from zkd.base.jute.protocol import Op
 from zkd.server.child import Child
@@ -57,7 +57,7 @@ class QueryHandler:
         child: Child,
         loop: asyncio.AbstractEventLoop,
         log: Log,
-        questions: Questions,
+        open_queries: OpenQueries,
         clients: Clients,
         grant: Grant,
         replica: Replica,
@@ -72,7 +72,7 @@ class QueryHandler:
         self._child = child
         self._loop = loop
         self._log = log
-        self._questions = questions
+        self._open_queries = open_queries
         self._clients = clients
         self._grant = grant
         self._replica = replica
@@ -92,11 +92,11 @@ class QueryHandler:
         own = {self._child.name: self.reply(query)}
         others = [name for name in self._child.launches if name not in ("admin", self._child.name)]
 
-        def answered(question: OpenQuestion) -> None:
-            then(Gathered.of(own | question.answers, self._child.config.frontends))
+        def answered(pending: OpenQuery) -> None:
+            then(Gathered.of(own | pending.answers, self._child.config.frontends))
 
-        question = self._questions.ask(query, others, answered)
-        self._loop.call_later(ANSWER_LIMIT_S, self._questions.end, question)
+        pending = self._open_queries.ask(query, others, answered)
+        self._loop.call_later(ANSWER_LIMIT_S, self._open_queries.end, pending)
 
     def reply(self, query: Query) -> Reply:
         """Perform any action that a query requests, and return this front-end's reply."""

@@ -18,8 +18,8 @@ from queue import SimpleQueue
 from typing import Any, Final
 
 from zkd.base.bus.bus import Bus
+from zkd.base.bus.open_queries import OpenQueries, OpenQuery, answer_limit_s
 from zkd.base.bus.queries import Query, Reply, Statistics, pack
-from zkd.base.bus.questions import OpenQuestion, Questions, answer_limit_s
 
 SLACK_S: Final = 0.5
 """How much longer a thread waits for the main loop than the main loop for the processes."""
@@ -39,7 +39,7 @@ class Answers:
     """Processes that have not answered in time."""
 
 
-class ThreadQuestions:
+class ThreadQueries:
     """Lets threads send queries over the bus, which only the main thread may use. Other threads
     call `ask` and `wait`, and the main thread calls the other methods."""
 
@@ -47,11 +47,11 @@ class ThreadQuestions:
         """Use the main thread's bus. `own` returns this process's own answer to a query."""
         self._bus = bus
         self._own = own
-        self._questions = Questions(bus)
+        self._open_queries = OpenQueries(bus)
         self._asked: SimpleQueue[Answers] = SimpleQueue()
         self.wake = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         """Readable when a thread wants something: the main loop polls it."""
-        self.take_reply = self._questions.take_reply
+        self.take_reply = self._open_queries.take_reply
 
     def ask(
         self, query: Query, then: Callable[[], None], only: Sequence[str] | None = None
@@ -74,14 +74,14 @@ class ThreadQuestions:
     # -- the main thread -----------------------------------------------------------------------
 
     def ask_named(
-        self, query: Query, names: Sequence[str], then: Callable[[OpenQuestion], None]
+        self, query: Query, names: Sequence[str], then: Callable[[OpenQuery], None]
     ) -> None:
         """Ask only these processes. `then` gets what they have answered in time."""
-        self._questions.ask(query, [name for name in names if name in self._bus.launches], then)
+        self._open_queries.ask(query, [name for name in names if name in self._bus.launches], then)
 
     def timeout_s(self, most: float) -> float:
         """How long the main loop may sleep."""
-        return max(0.0, min(most, self._questions.next_deadline() - time.monotonic()))
+        return max(0.0, min(most, self._open_queries.next_deadline() - time.monotonic()))
 
     def send_and_end(self) -> None:
         """Send what threads have asked since the last call, and end what has taken too long."""
@@ -94,12 +94,12 @@ class ThreadQuestions:
         others = [name for name in self._bus.launches if name != self._bus.name]
         for group in alike.values():
             names = [name for name in others if group[0].only is None or name in group[0].only]
-            self._questions.ask(group[0].query, names, partial(self._hand_over, group))
-        self._questions.end_late()
+            self._open_queries.ask(group[0].query, names, partial(self._hand_over, group))
+        self._open_queries.end_late()
 
-    def _hand_over(self, group: list[Answers], question: OpenQuestion) -> None:
+    def _hand_over(self, group: list[Answers], pending: OpenQuery) -> None:
         """Give the answers to all threads that have sent the same query."""
-        question.answers[self._bus.name] = self._own(group[0].query)
+        pending.answers[self._bus.name] = self._own(group[0].query)
         for answers in group:
-            answers.by_name, answers.missing = question.answers, sorted(question.missing)
+            answers.by_name, answers.missing = pending.answers, sorted(pending.missing)
             answers.then()

@@ -1,4 +1,4 @@
-"""zkd.base.bus.bus and zkd.base.bus.questions: one process asks the others, whatever carries the
+"""zkd.base.bus.bus and zkd.base.bus.open_queries: one process asks the others, whatever carries the
 messages."""
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import pytest
 
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import KeepMessage, QueryMessage, decode
+from zkd.base.bus.open_queries import OpenQueries, OpenQuery
 from zkd.base.bus.places import TRANSPORTS, listen
 from zkd.base.bus.queries import Statistics
-from zkd.base.bus.questions import OpenQuestion, Questions
 from zkd.ops.local.processes import asking, living
 
 LIMIT_S = 30.0
@@ -50,38 +50,38 @@ def answer(bus: Bus) -> None:
     bus.answer(message, lambda query: {"name": bus.name, "parts": query.parts})
 
 
-def test_a_question_ends_with_the_last_answer(buses: dict[str, Bus]) -> None:
+def test_a_query_ends_with_the_last_answer(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
-    questions, ended = Questions(asker), list[OpenQuestion]()
-    question = questions.ask(Statistics(["sizes"]), ["peer", "storage"], ended.append)
+    open_queries, ended = OpenQueries(asker), list[OpenQuery]()
+    pending = open_queries.ask(Statistics(["sizes"]), ["peer", "storage"], ended.append)
     for name in ("peer", "storage"):
         assert not ended
         answer(buses[name])
-        questions.take_reply(decode(take(asker)))
-    assert ended == [question]
-    assert question.answers == {n: {"name": n, "parts": ["sizes"]} for n in ("peer", "storage")}
-    assert questions.next_deadline() == float("inf")
+        open_queries.take_reply(decode(take(asker)))
+    assert ended == [pending]
+    assert pending.answers == {n: {"name": n, "parts": ["sizes"]} for n in ("peer", "storage")}
+    assert open_queries.next_deadline() == float("inf")
 
 
 def test_who_does_not_answer_is_missing(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
-    questions, ended = Questions(asker), list[OpenQuestion]()
-    question = questions.ask(Statistics(), ["peer", "storage"], ended.append)
+    open_queries, ended = OpenQueries(asker), list[OpenQuery]()
+    pending = open_queries.ask(Statistics(), ["peer", "storage"], ended.append)
     answer(buses["peer"])
-    questions.take_reply(decode(take(asker)))
-    questions.end_late()
+    open_queries.take_reply(decode(take(asker)))
+    open_queries.end_late()
     assert not ended  # there is still time
-    question.deadline = 0.0
-    questions.end_late()
+    pending.deadline = 0.0
+    open_queries.end_late()
     assert [one.missing for one in ended] == [{"storage"}]
     answer(buses["storage"])  # too late, and no harm
-    questions.take_reply(decode(take(asker)))
+    open_queries.take_reply(decode(take(asker)))
     assert len(ended) == 1
 
 
-def test_a_question_to_nobody_ends_at_once(buses: dict[str, Bus]) -> None:
-    ended = list[OpenQuestion]()
-    Questions(buses["admin"]).ask(Statistics(), [], ended.append)
+def test_a_query_to_nobody_ends_at_once(buses: dict[str, Bus]) -> None:
+    ended = list[OpenQuery]()
+    OpenQueries(buses["admin"]).ask(Statistics(), [], ended.append)
     assert len(ended) == 1
 
 
