@@ -39,11 +39,11 @@ WITHIN = {
 not named is below all that are."""
 
 
-def modules() -> dict[str, Path]:
-    """Every module of zkd by its dotted name."""
+def modules(package: Path = ROOT) -> dict[str, Path]:
+    """Every module of a package by its dotted name."""
     found = {}
-    for path in sorted(ROOT.rglob("*.py")):
-        parts = ("zkd", *path.relative_to(ROOT).with_suffix("").parts)
+    for path in sorted(package.rglob("*.py")):
+        parts = (package.name, *path.relative_to(package).with_suffix("").parts)
         found[".".join(parts).removesuffix(".__init__")] = path
     return found
 
@@ -60,6 +60,8 @@ def imported(source: str, known: Iterable[str]) -> set[str]:
             names |= full & known
             if full - known:
                 names.add(node.module)
+        elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith("import_module"):
+            names |= {one.value for one in node.args if isinstance(one, ast.Constant)}
     return names & known
 
 
@@ -111,6 +113,15 @@ def test_imports_go_downwards(imports: dict[str, set[str]]) -> None:
 
 def test_no_modules_import_each_other(imports: dict[str, set[str]]) -> None:
     assert circles(imports) == []
+
+
+def test_no_modules_of_a_plugin_import_each_other() -> None:
+    plugins = ROOT.parent / "plugins"
+    packages = [*plugins.glob("zkd_*"), *plugins.glob("zkd-*/zkd_*")]
+    known = {name: path for package in packages for name, path in modules(package).items()}
+    found = {name: imported(path.read_text(), known) - {name} for name, path in known.items()}
+    assert "zkd_auth_ldap.checks" in found["zkd_auth_ldap.provider"]
+    assert circles(found) == []
 
 
 def test_bundled_plugins_use_only_the_public_api() -> None:

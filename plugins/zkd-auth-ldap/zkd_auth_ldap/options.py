@@ -6,7 +6,6 @@ import ipaddress
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from importlib import import_module
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -15,8 +14,6 @@ from zkd_auth_ldap import library
 from zkd_auth_ldap.line import Endpoint, tls_context
 from zkd_auth_ldap.names import is_domain_name
 
-LIBRARY_WAIT_S: Final = 1.0
-"""How long a start or a reload waits for libldap, which waits for DNS."""
 SETTINGS: Final = (
     Setting("url", "The servers, as ldaps://HOST or ldap://HOST.", "list", required=True),
     Setting(
@@ -99,8 +96,6 @@ def read_options(config: Config) -> Options:
     """Return the options in `config`. Raises SettingError."""
     values = read_settings(config, "auth.ldap", SETTINGS)
     auth_timeout_s = _auth_timeout_s(config)
-    if library.is_ready(LIBRARY_WAIT_S):
-        import_module("zkd_auth_ldap.checks")  # a broken installation is reported now
     _check_names(values)
     _check_numbers(values, auth_timeout_s)
     endpoints = tuple(_endpoint(url, values["tls"]) for url in dict.fromkeys(values["url"]))

@@ -9,6 +9,7 @@ import math
 import threading
 import time
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Final
 
 from zkd.plugins.api import (
@@ -21,7 +22,7 @@ from zkd.plugins.api import (
     Origin,
     Unavailable,
 )
-from zkd_auth_ldap import names
+from zkd_auth_ldap import library, names
 from zkd_auth_ldap.cache import Cache, Verdict
 from zkd_auth_ldap.directory import Directory
 from zkd_auth_ldap.errors import ServerDown
@@ -30,15 +31,24 @@ from zkd_auth_ldap.options import Options, read_options
 from zkd_auth_ldap.results import Refusal
 from zkd_auth_ldap.state import Answer
 
+LIBRARY_WAIT_S: Final = 1.0
+"""How long a start or a reload waits for libldap, which waits for DNS."""
 FRESH: Final = 0.9
 """The part of `recheck` for which a verdict is reused. A recheck that is due must not reuse it."""
+
+
+def _directory_of(config: Config) -> Directory:
+    """Return the directory that `config` describes. Raises SettingError."""
+    if library.is_ready(LIBRARY_WAIT_S):
+        import_module("zkd_auth_ldap.checks")  # a broken installation is reported now
+    return Directory(read_options(config))
 
 
 class LdapProvider(AuthProvider):
     scheme = "ldap"
 
     def __init__(self, config: Config) -> None:
-        self._directory = Directory(read_options(config))
+        self._directory = _directory_of(config)
         self._cache = Cache(self._directory.options.cache_size)
         self._loaded_at = time.monotonic()
         self._lock = threading.Lock()
@@ -64,7 +74,7 @@ class LdapProvider(AuthProvider):
         return identity_id.startswith(GROUP)
 
     def reload(self, config: Config) -> bool:
-        earlier, self._directory = self._directory, Directory(read_options(config))
+        earlier, self._directory = self._directory, _directory_of(config)
         self._cache.size = self._directory.options.cache_size
         self._loaded_at = time.monotonic()
         earlier.close()

@@ -101,7 +101,7 @@ def meaning(request: str, result: Result) -> Refusal | Unavailable | None:
     if refusal is not None and request == USER_BIND:
         return refusal
     if refusal is not None and not refusal.doubtful:
-        why = "" if refusal.reason == WRONG.reason else f" ({refusal.reason})"
+        why = "" if refusal in (WRONG, _LOCKED) else f" ({refusal.reason})"
         mend = "check service.dn, its password and its lock"
         return ServiceRejected(f"the service account is rejected{why}; {mend}")
     if code in _NEEDS_TLS:
