@@ -84,7 +84,7 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
         copy_data(tmp_path / "copy", two.data_dir)
         ensemble.start(2, 3)
         finder = two if kinds == 3 else three
-        says(finder, "empty_member", "server 1")
+        says(finder, "rolled_back", "server 1")
         says(three, "server 2 has")
         assert "member.rolled_back sid=2" in finder.log.read_text()
         ensemble.start(1)
