@@ -34,6 +34,7 @@ Surface = dict[str, Any]
 LOGGED = {"debug", "info", "warning", "error", "critical", "refuse"}
 """Methods whose first argument is the name of a log event."""
 EVENT = re.compile(r"[a-z][a-z0-9_]*(\.[a-z0-9_]+)+")
+CODE = re.compile(r"[a-z]+(_[a-z]+)*")
 FIELD = re.compile(r"[A-Za-z_][\w.-]*")
 WORDS = ("conf", "envi", "mntr", "srvr")
 DOTTED = re.compile(r"(?<![\w/.-])zkd(?:\.[A-Za-z_]\w*)+")
@@ -116,6 +117,29 @@ def events() -> list[str]:
 def texts() -> set[str]:
     """All constant texts of the sources that may be names of events."""
     return _names(_constant)
+
+
+def codes() -> list[str]:
+    """The codes of errors, findings and reasons."""
+    return sorted(_names(_coded, CODE))
+
+
+def possible_codes() -> set[str]:
+    """All constant texts of the sources that may be codes."""
+    return _names(_constant, CODE)
+
+
+def _coded(node: ast.AST) -> object:
+    if isinstance(node, ast.keyword) and node.arg == "code":
+        return _constant(node.value)
+    if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "code":
+        return _constant(node.value)
+    if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.args:
+        if node.func.id in ("Reason", "ApiError", "Denied"):
+            return _constant(node.args[0])
+        if node.func.id.endswith("Finding"):
+            return _constant(node.args[-1])
+    return None
 
 
 def _constant(node: ast.AST) -> object:
@@ -483,6 +507,7 @@ def still() -> Surface:
         "keys": keys(),
         "metrics": metrics(),
         "events": events(),
+        "codes": codes(),
         "hooks": hooks(),
         "python": python(),
         "documented": documented(),

@@ -86,6 +86,16 @@ def test_log_events(promised: Surface) -> None:
     assert broken(promised["events"], sorted(surface.texts())) == []
 
 
+def test_codes_of_errors(promised: Surface) -> None:
+    """The records up to 1.1.0 have no codes."""
+    assert broken(promised.get("codes", []), sorted(surface.possible_codes())) == []
+
+
+@pytest.mark.heavy
+def test_the_next_record_will_have_the_codes() -> None:
+    assert {"log_corrupt", "unknown_key", "no_leader", "bad_version"} <= set(surface.codes())
+
+
 def test_metrics(promised: Surface) -> None:
     assert broken(promised["metrics"], surface.metrics()) == []
 

@@ -43,10 +43,12 @@ def create(server, path, flags=0):
     return last_zxid(server.port)
 
 
-def says(server, code, *facts):
+def says(server, codes, *facts):
+    """Wait until the server gives a reason with one of these codes and all facts."""
+
     def has_said():
         srvr = four_letters(server.port, "srvr")
-        texts = [reason.text for reason in reasons_in(srvr, REASON) if reason.code == code]
+        texts = [reason.text for reason in reasons_in(srvr, REASON) if reason.code in codes.split()]
         return any(all(fact in text for fact in facts) for text in texts)
 
     until(has_said)
@@ -85,7 +87,7 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
         ensemble.start(2, 3)
         finder = two if kinds == 3 else three
         says(finder, "rolled_back", "server 1")
-        says(three, "server 2 has")
+        says(three, "vote_withheld" if kinds == 3 else "rolled_back", "server 2")
         assert "member.rolled_back sid=2" in finder.log.read_text()
         ensemble.start(1)
         ensemble.all_serve()
@@ -189,7 +191,7 @@ def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(na
         if not named:
             (three.data_dir / "identity.json").unlink()
         ensemble.start(3)
-        says(three, "ensemble")
+        says(three, "other_ensemble epoch_conflict", "ensemble")
         ensemble.servers[ensemble.leader()].restart()
         until(lambda: all(mode(ensemble.servers[sid].port) for sid in (1, 2)))
         ensemble.leader()

@@ -25,6 +25,7 @@ from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 from zkd.server.admin.web.guesses import GUESSES_MAX
+from zkd.server.admin.web.logins import NO_ANSWER
 
 GROUPS = {"ann": ["@staff"], "mon": ["@watch"], "bak": [], "adm": [], "bob": []}
 SCRAPER = make_digest_acl_credential("scraper", "long secret")
@@ -327,7 +328,7 @@ def test_a_sign_in_begins_only_for_this_console_and_a_scheme_that_has_one(port: 
         ({"user": "<i>eve"}, False, 401, "&lt;i&gt;eve is unknown"),
         ({"user": "ann", "end": 1}, False, 401, "past"),
         ({}, False, 401, "scheme pass"),
-        ({"user": "ann"}, True, 503, "provider"),
+        ({"user": "ann"}, True, 503, NO_ANSWER),
     ],
 )
 def test_a_failed_sign_in_is_explained_in_text(

@@ -83,8 +83,8 @@ def _other_owner(config: Config) -> str:
 
 
 def _is_left_to_systemd(error: OperatorError) -> bool:
-    """Return whether the error is a denied access to a directory that systemd will provide."""
-    if error.code != "permission_denied":
+    """Return whether the error is a denied system call in a directory that systemd will provide."""
+    if error.code != "permission_denied" or not isinstance(error.__context__, PermissionError):
         return False
     made = next(
         (folder for folder in UNIT_DIRECTORIES if Path(error.where).is_relative_to(folder)), None
