@@ -10,7 +10,7 @@ import pytest
 
 from tests.faults.fuzz import samples
 from tests.faults.fuzz.imports import LOG, SNAPSHOT
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -36,8 +36,7 @@ def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_val
     with (source / LOG).open("wb") as log:
         write_txn_log(log, [txn.encode(header, rec.DeleteTxn("no slash"))])
     data, settings = tmp_path / "data", StorageSettings(tree=samples.SETTINGS)
-    refusal = "transaction 0x9 cannot be read: a transaction without a path"
-    with pytest.raises(OperatorError, match=refusal):
+    with raises("log_corrupt", "0x9", "path"):
         restore.restore(
             source / SNAPSHOT,
             data,
@@ -48,7 +47,7 @@ def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_val
         )
     assert restore.files_of(data) == []
     server = load(None, {"dataDir": str(data), "extendedTypesEnabled": "true"})
-    with pytest.raises(OperatorError, match=refusal):
+    with raises("log_corrupt", "0x9", "path"):
         import_folders(ApacheFolders(source, source), server, ImportOptions(), samples.quiet)
     assert restore.files_of(data) == []
 

@@ -169,7 +169,7 @@ def test_https_needs_a_trusted_authority_and_stays_https(idp, load, tmp_path):
         assert log_in(load(secure, caFile=authority.trusted), secure.token())
         with pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"):
             log_in(load(secure), secure.token())
-        for name, text in (("jwks_uri", "no https URL"), ("issuer", "names the issuer")):
+        for name, text in (("jwks_uri", "https"), ("issuer", r"oidc\.issuer")):
             secure.metadata = {name: f"{idp.issuer}/keys"}
             with pytest.raises(Unavailable, match=text):
                 log_in(load(secure, caFile=authority.trusted), secure.token())

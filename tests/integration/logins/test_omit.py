@@ -17,6 +17,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import wire
 from tests.harness.admin import ON, Listener, ask, began, port_of
+from tests.harness.errors import codes_in
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -217,7 +218,7 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
         raw.ask(19, wire.create(top, b"", wire.OPEN, 4))
     client.create(f"{top}/same", SECRET)
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--path", top)
-    assert (status, "another type" in printed) == (2, True)
+    assert (status, codes_in(printed)) == (2, ["values_omitted"])
     assert client.get(f"{top}/same")[0] == SECRET
     client.delete(top, recursive=True)
 

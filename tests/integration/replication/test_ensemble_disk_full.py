@@ -19,6 +19,7 @@ from tests.integration.storage.leaks import on_volumes
 from zkd.ops.client.server_status import inquire
 from zkd.server.peer.storage_link import RETRY_S
 from zkd.telemetry.status.four_letter_words import NOT_SERVING
+from zkd.telemetry.status.reasons import DISK_FULL
 
 SIZE_MIB = 100
 
@@ -42,7 +43,7 @@ def test_a_full_disk_takes_one_member_out_until_there_is_room(
     writer = Writer(client, pause_s=0)
     writer.more()
     ballast = fill(ensemble.servers[victim].data_dir)
-    hosts, full = ensemble.servers[victim].hosts, f"{NOT_SERVING}: the disk is full"
+    hosts, full = ensemble.servers[victim].hosts, f"{NOT_SERVING}: {DISK_FULL.text}"
 
     def is_out() -> bool:
         """Take the space that the member gives up, too."""

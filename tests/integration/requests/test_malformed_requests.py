@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.harness import wire
+from tests.harness.errors import assert_facts
 from tests.harness.waiting import until
 from tests.harness.wire import OPEN, create, int_, multi, text
 from zkd import testing
@@ -17,23 +18,23 @@ TTL = wire.create_ttl("/a", b"", OPEN, 5, 1000)
 KEEPERS = (502, create("/a", b"", OPEN, 0))
 TWO_WITHOUT_SCHEME = ((31, None, "a"), (31, None, "b"))
 REQUESTS = [
-    (Op.MULTI, multi([KEEPERS]), "operation 502 is not allowed in a multi"),
-    (Op.MULTI, multi([(Op.CREATE, create("/a", b"", None, 0))]), "a null ACL"),
+    (Op.MULTI, multi([KEEPERS]), "502"),
+    (Op.MULTI, multi([(Op.CREATE, create("/a", b"", None, 0))]), "null ACL"),
     (Op.MULTI, multi([(Op.CREATE_TTL, TTL)]), "extendedTypesEnabled=true"),
     (Op.CREATE_TTL, TTL, "extendedTypesEnabled=true"),
-    (Op.CREATE, create(None, b"", OPEN, 0), "the path is null"),
-    (Op.CREATE, create("/a", b"", ((31, "digest", None),), 0), "an ACL entry has a null ID"),
-    (Op.CREATE, create("/a", b"", TWO_WITHOUT_SCHEME, 0), "a null scheme or ID"),
-    (Op.CREATE, text("/a") + int_(100), "the path or the data has an invalid length"),
-    (Op.SET_DATA, text("/a"), "expected an int"),
-    (Op.DELETE, wire.versioned(None, -1), "the path is null"),
-    (Op.GET_DATA, wire.watched(None), "the path is null or incomplete"),
-    (Op.EXISTS, text("/"), "the watch flag is missing"),
-    (Op.ADD_WATCH, text("/") + int_(7), "unknown watch mode 7"),
-    (Op.REMOVE_WATCHES, text("/") + int_(9), "unknown watcher type 9"),
-    (Op.MULTI_READ, multi([KEEPERS]), "operation 502 is not allowed in a multiRead"),
-    (Op.SET_WATCHES, wire.set_watches(0, [None, [], []]), "a list of watches or a path is null"),
-    (Op.SYNC, int_(9), "expected"),
+    (Op.CREATE, create(None, b"", OPEN, 0), "path null"),
+    (Op.CREATE, create("/a", b"", ((31, "digest", None),), 0), "ACL null ID"),
+    (Op.CREATE, create("/a", b"", TWO_WITHOUT_SCHEME, 0), "null scheme"),
+    (Op.CREATE, text("/a") + int_(100), "data length"),
+    (Op.SET_DATA, text("/a"), "int 6"),
+    (Op.DELETE, wire.versioned(None, -1), "path null"),
+    (Op.GET_DATA, wire.watched(None), "path null"),
+    (Op.EXISTS, text("/"), "watch flag"),
+    (Op.ADD_WATCH, text("/") + int_(7), "mode 7"),
+    (Op.REMOVE_WATCHES, text("/") + int_(9), "type 9"),
+    (Op.MULTI_READ, multi([KEEPERS]), "502 multiRead"),
+    (Op.SET_WATCHES, wire.set_watches(0, [None, [], []]), "watches null"),
+    (Op.SYNC, int_(9), "9"),
 ]
 
 
@@ -61,7 +62,7 @@ def test_the_reason_is_logged_once(
             assert error in (Err.MARSHALLING_ERROR, Err.UNIMPLEMENTED) or is_in_results
         (line,) = until(lambda: lines_of(server, client))
     assert f"opcode={op} " in line
-    assert reason in line
+    assert_facts(line.partition(" reason=")[2], *reason.split())
 
 
 def test_other_numbers_in_a_reason_make_no_further_lines(server: testing.Server) -> None:

@@ -90,7 +90,7 @@ def test_a_failing_write_costs_nothing_acknowledged_and_no_session(
         first = server.pids()["storage"]
         client = server.client()
         done = write_all(client, range(70))
-        sign = "a write or an fsync failed" if "eio" in point else "log.full"
+        sign = "code=write_failed" if "eio" in point else "log.full"
         end = time.monotonic() + 20
         while sign not in server.log.read_text():
             assert time.monotonic() < end, "the fail point was not reached"

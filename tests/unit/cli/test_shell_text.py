@@ -99,5 +99,5 @@ def test_an_empty_file_is_a_list_without_servers_and_not_an_empty_change(tmp_pat
 
 def test_a_wrong_line_is_named_with_its_file(tmp_path: Path) -> None:
     (tmp_path / "members").write_text("clientPort=2181\n")
-    with pytest.raises(ShellError, match=r"members: 'clientPort' .*server, group"):
+    with pytest.raises(ShellError, match=r"members: .*'clientPort'"):
         _members(str(tmp_path / "members"))

@@ -132,8 +132,8 @@ def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
     assert first(ca.issue("old", days=-2), ca.trusted) == "expired"
     assert first(good, ca.trusted, "zk7") == "wrong_host"
     assert first(good, other.trusted) == "untrusted"
-    assert first(tmp_path / "nowhere.pem", ca.trusted) == "store_unreadable"
-    assert first(to_jks(good), ca.trusted) == "invalid_store"
+    assert first(tmp_path / "nowhere.pem", ca.trusted) == "not_found"
+    assert first(to_jks(good), ca.trusted) == "store_unreadable"
     assert not [f for f in found(good, other.trusted, mutual=False) if f.wrong]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.config.redaction import shown
@@ -29,25 +30,25 @@ def test_commas_separate_entries_except_in_a_distinguished_name(text, members):
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("ops", "entry 1 is not SCHEME:ID"),
-        ("sasl:a,b", "entry 2 is not SCHEME:ID"),
-        ("sasl:", "is not SCHEME:ID"),
-        ("world:anyone", "names no user"),
-        ("auth:x", "names no user"),
-        ("SASL:a", "write sasl"),
-        ("ldap:a ldap:b", "separate entries with commas"),
-        ("x509:CN=a;x509:CN=b", "separate entries with commas"),
-        ("sasl:asasl:b", "separate entries with commas"),
+        ("ops", "entry 1 SCHEME:ID"),
+        ("sasl:a,b", "entry 2 SCHEME:ID"),
+        ("sasl:", "entry 1 SCHEME:ID"),
+        ("world:anyone", "scheme world"),
+        ("auth:x", "scheme auth"),
+        ("SASL:a", "entry 1 sasl"),
+        ("ldap:a ldap:b", "SCHEME:ID comma"),
+        ("x509:CN=a;x509:CN=b", "SCHEME:ID comma"),
+        ("sasl:asasl:b", "sasl:USER"),
         ("ldap:a # the operators", "comment"),
-        ("x509:ops", "subject of a certificate"),
-        ("ip:host", "not an address"),
-        ("ip:0.0.0.0/0", "every address"),
+        ("x509:ops", "x509:CN=ops,O=Example"),
+        ("ip:host", "ip:10.0.0.0/8"),
+        ("ip:0.0.0.0/0", "entry 1 address"),
         ("digest:a:hunter2", "digest:USER:HASH"),
         (f"digest:a:{HASH}:cdrwa", "digest:USER:HASH"),
     ],
 )
 def test_a_mistake_is_refused_without_quoting_a_secret(text, problem):
-    with pytest.raises(OperatorError, match=problem) as error:
+    with raises(OperatorError, *problem.split()) as error:
         load(None, {"role.monitor": text})
     assert "role.monitor" in str(error.value)
     assert "hunter2" not in str(error.value)

@@ -129,10 +129,10 @@ def test_other_databases(tree: Path, tmp_path: Path) -> None:
     later = tmp_path / "later"
     later.write_bytes(tree.read_bytes())
     changes = {
-        tree.parents[1] / LOG_NAME: "the transaction log of a zkd server",
-        tmp_path / "other": "the SQLite database of another program",
-        tmp_path / "empty": "an SQLite file without tables",
-        later: f"format {formats.TREE + 1}, written by a later version of zkd",
+        tree.parents[1] / LOG_NAME: ("no_snapshot", "tree-N.db"),
+        tmp_path / "other": ("no_snapshot", "SQLite", "ZooKeeper"),
+        tmp_path / "empty": ("no_snapshot", "SQLite", "-wal"),
+        later: ("unknown_format", formats.TREE + 1, formats.TREE),
     }
     for path, statement in (
         (tmp_path / "other", "CREATE TABLE notes(text)"),
@@ -144,5 +144,5 @@ def test_other_databases(tree: Path, tmp_path: Path) -> None:
             database.execute(statement)
         database.close()
     for path, what in changes.items():
-        with pytest.raises(NoSnapshot, match=what):
+        with raises(*what, kind=NoSnapshot):
             read(path)

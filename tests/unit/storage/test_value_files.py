@@ -16,10 +16,10 @@ from storage_model import SMALL, Model, dump, expected, open_engine
 from test_file_names import JOBS
 from test_undo import kept, replaced, undone
 
-from tests.harness.errors import matches, raises
+from tests.harness.errors import assert_facts, matches, raises
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
-from zkd.storage.errors import FilesLost, LogBehind, LogCorrupt, LogFailed, LogFull
+from zkd.storage.errors import FilesLost, LogBehind, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, value_files, value_path
 from zkd.storage.repair.check import check
 from zkd.storage.snapshots.restore import ExistingData
@@ -215,18 +215,20 @@ def test_a_damaged_file_is_reported_like_a_damaged_row(scene, damage):
         sql = "UPDATE txn SET body = CAST(x'01' || substr(body, 2) AS BLOB) WHERE zxid = 5"
         scene.log.db.execute(sql)
     scene.kill()
-    path, what = scene.paths[1], "the checksum of transaction 0x5 is wrong"
+    path, facts = scene.paths[1], ["0x5"]
     if damage == "changed":
         path.write_bytes(path.read_bytes().replace(b"/n4\0", b"/nn\0"))
     elif damage != "header":
         path.unlink() if damage == "removed" else os.truncate(path, 100)
-        what += f": {path.name} is missing or too short"
-    assert scene.findings() == [what]
+        facts.append(path.name)
+    [what] = scene.findings()
+    assert_facts(what, *facts)
+    assert (path.name in what) == (path.name in facts)
     rows, faults = scanned(scene.log.path)
     assert (rows[-3:], faults[0]) == (scene.rows[-3:], what)
-    with scene.reader() as reader, pytest.raises(LogCorrupt, match=what):
+    with scene.reader() as reader, raises("log_corrupt", what):
         reader.joined(0, 9, 1 << 20)
-    with pytest.raises(LogBehind, match=what):
+    with raises("log_behind", what):
         open_engine(scene.folder, OFF)
     with closing(open_engine(scene.folder, replace(LAZY, accept_log_end=True))) as engine:
         assert (engine.durable, engine.given_up.rows[-1]) == (4, scene.rows[-1])

@@ -222,6 +222,7 @@ class Difference:
                     "the history omits",
                     path,
                     "restore from a backup, or restore other subtrees with --path",
+                    code="values_omitted",
                 )
             self._note_ephemerals(path)
             if self._delete_ephemerals or not (path in self._spared or path in self.ephemerals):

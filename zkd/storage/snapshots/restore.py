@@ -433,7 +433,9 @@ class RestoreJob:
             except Malformed as error:
                 what = f"transaction 0x{zxid:x} cannot be read: {error}"
                 mend = "use the directories of another member; see `zkd log dump`"
-                raise OperatorError(what, "the log of the snapshot", mend) from error
+                raise OperatorError(
+                    what, "the log of the snapshot", mend, code="log_corrupt"
+                ) from error
             yield zxid, body
 
     def _put_aside(self, files: Iterable[Path], *more: aside.Move) -> None:

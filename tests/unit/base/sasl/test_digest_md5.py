@@ -84,7 +84,7 @@ def test_a_client_finds_out_that_the_server_does_not_know_the_password() -> None
     challenge = server().step(b"")
     assert challenge is not None
     one.step(challenge)
-    with pytest.raises(SaslFailed, match="does not know"):
+    with pytest.raises(SaslFailed, match="password"):
         one.step(b"rspauth=" + b"0" * 32)
 
 

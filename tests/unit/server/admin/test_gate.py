@@ -14,6 +14,7 @@ from tornado.netutil import bind_sockets
 from tornado.web import Application
 
 from tests.harness.admin import ask
+from tests.harness.errors import raises
 from zkd.config import load
 from zkd.plugins.api import SUPER, AuthFailed, Expired, Login, Origin, Unavailable
 from zkd.server.admin.gate import UNKNOWN, Denied, Need, Requester, Role, admit, useless_schemes
@@ -151,9 +152,9 @@ def test_required_roles_are_not_replaced_by_the_acl_of_the_root(settings):
 )
 def test_a_login_that_does_not_count_names_the_key_that_says_so(settings, scheme, key):
     config = load(None, overrides=settings)
-    with pytest.raises(Denied, match=f"The scheme {scheme} does not prove") as denied:
+    with raises("no_auth", f"scheme {scheme}", kind=Denied) as denied:
         caller(config, (scheme, "a")).demand(None, 1, "/")
-    assert denied.value.hint.endswith(f"or see {key}.")
+    assert key in denied.value.hint
 
 
 @pytest.mark.parametrize(
@@ -262,7 +263,7 @@ def test_guesses_come_back_with_time_and_right_passwords_cost_none():
     for number in range(GUESSES_MAX):
         guesses.begin("a", "sasl", b"wrong-%d" % number, 0)
         guesses.end("a", "sasl", b"wrong-%d" % number, accepted=False)
-    with pytest.raises(Denied, match="Too many"):
+    with raises("slow_down", kind=Denied):
         guesses.begin("a", "sasl", b"wrong", GUESS_EVERY_S - 1)
     guesses.begin("a", "sasl", b"wrong", GUESS_EVERY_S)
 
@@ -273,7 +274,7 @@ def test_a_script_that_sends_many_requests_at_once_makes_one_guess():
         guesses.begin("a", "digest", b"ann:right", 0)
     for number in range(GUESSES_MAX - 1):
         guesses.begin("a", "digest", b"bob:%d" % number, 0)
-    with pytest.raises(Denied, match="Too many"):
+    with raises("slow_down", kind=Denied):
         guesses.begin("a", "digest", b"cid:c", 0)
 
 
@@ -282,7 +283,7 @@ def test_a_script_with_an_old_password_is_limited_and_keeps_nobody_else_out():
     for _ in range(1 + GUESSES_MAX):
         guesses.begin("a", "sasl", b"ann:old", 0)
         guesses.end("a", "sasl", b"ann:old", accepted=False)
-    with pytest.raises(Denied, match="Too many"):
+    with raises("slow_down", kind=Denied):
         guesses.begin("a", "sasl", b"ann:old", 0)
     guesses.begin("a", "sasl", b"bob:right", 0)
 
@@ -361,7 +362,7 @@ def test_a_sign_in_follows_the_plugin_and_keeps_no_password_in_clear(monkeypatch
         monkeypatch.setattr(logins, "CHECK_EVERY_S", 0)
         assert (await kept.signed_in(token, HERE)).identities == (("ldap", "ann"),)
         directory.groups = None
-        with pytest.raises(Denied, match="does not answer"):
+        with raises("unavailable", kind=Denied):
             await kept.signed_in(token, HERE)
         directory.groups = (("ldap", "ann"),)
         assert await kept.signed_in(token, HERE), "a late plugin ends no sign-in"
@@ -392,7 +393,7 @@ def test_an_attempt_that_was_taken_back_counts_when_it_is_repeated():
         guesses.begin("a", "ldap", b"ann:%d" % number, 0)()
     for number in range(GUESSES_MAX):
         guesses.begin("a", "ldap", b"ann:%d" % number, 0)
-    with pytest.raises(Denied, match="Too many"):
+    with raises("slow_down", kind=Denied):
         guesses.begin("a", "ldap", b"ann:%d" % GUESSES_MAX, 0)
 
 
@@ -419,7 +420,7 @@ def test_a_password_that_was_accepted_cannot_be_guessed_without_limit_from_the_s
     for number in range(10 * GUESSES_MAX):
         with contextlib.suppress(Denied):
             guesses.begin("a", "sasl", b"ann:%d" % number, 0)
-    with pytest.raises(Denied, match="Too many"):
+    with raises("slow_down", kind=Denied):
         guesses.begin("a", "sasl", b"ann:right", 0)
     guesses.begin("a", "sasl", b"bob:right", 0)
     guesses.begin("b", "sasl", b"ann:right", 0)

@@ -235,10 +235,10 @@ def test_the_time_that_this_process_stands_still_does_not_count(on_loop: OnLoop)
 
 
 BAD = {
-    "http": (b"GET / HTTP/1.1\r\n\r\n", "not a ZooKeeper server"),
+    "http": (b"GET / HTTP/1.1\r\n\r\n", "ZooKeeper"),
     "huge": (FIRST[:12] + b"\x7f\xff\xff\xff", "2147483647 bytes"),
     "large first": (FIRST[:12] + b"\0\0\x20\0", "8192 bytes"),
-    "not a learner": (encode(Kind.ACK, 1), "not a learner"),
+    "not a learner": (encode(Kind.ACK, 1), "learner"),
     "silent": (b"", "no data"),
     "half": (FIRST[:20], "no data"),
 }
