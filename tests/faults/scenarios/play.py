@@ -81,6 +81,15 @@ def read(path: Path) -> Scenario:
     return scenario
 
 
+def has_same_facts(said: str, told: str) -> bool:
+    """Whether two lines close the same connection with the same facts in their reasons: numbers,
+    and the names of packets, phases and keys. `said` may end with `...` to allow further facts."""
+    (action, _, reason), (other, _, other_reason) = said.partition(": "), told.partition(": ")
+    wanted, found = (set(re.findall(r"\w*[A-Z0-9]\w*", text)) for text in (reason, other_reason))
+    is_same = wanted <= found if said.endswith("...") else wanted == found
+    return action.startswith("closes ") and action == other and bool(wanted) and is_same
+
+
 def play(path: Path) -> None:
     """Raises `Failed` at the first line that is not what happens."""
     scenario = read(path)
@@ -251,7 +260,7 @@ class Player:
     def _expect(self, server: Server, said: str) -> None:
         told = server.told[0] if server.told else "nothing"
         begins = said.endswith("...") and told.startswith(said[:-3].rstrip())
-        if told != said and not begins:
+        if told != said and not begins and not has_same_facts(said, told):
             raise Differs(f"what {server.sid} does: {told}")
         server.told.popleft()
         self._follow_up(server, told)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.scenarios.play import Failed, play, read
+from tests.faults.scenarios.play import Failed, has_same_facts, play, read
 from tests.faults.simulation.mutations import MUTATIONS, mutated
 
 HERE = Path(__file__).parent
@@ -131,3 +131,16 @@ def test_a_broken_core_does_not_play(fault: str, name: str, sources: Executor) -
 
 def test_every_fault_of_the_core_has_a_file() -> None:
     assert set(FINDS) | OF_THE_SIMULATION == set(MUTATIONS)
+
+
+@pytest.mark.parametrize(
+    ("told", "is_same"),
+    [
+        ("closes 3: having accepted 9, it refuses the epoch 2", True),
+        ("closes 3: epoch 2 is below the accepted epoch 8", False),
+        ("closes 1: epoch 2 is below the accepted epoch 9", False),
+        ("closes 3: PING in epoch 2 instead of 9", False),
+    ],
+)
+def test_a_reason_may_be_reworded_but_keeps_its_facts(told: str, is_same: bool) -> None:
+    assert has_same_facts("closes 3: epoch 2 is below the accepted epoch 9", told) == is_same

@@ -250,7 +250,9 @@ def test_a_plugin_that_freezes_its_process_is_named_and_skipped(plugins: PluginF
 def test_a_required_plugin_that_freezes_its_process_ends_the_start(plugins: PluginFolder) -> None:
     plugins.add("auth.frozen", HOLDS_THE_GIL)
     with (
-        pytest.raises(testing.ServerFailed, match=r"auth\.frozen cannot .*: import .*blocked"),
+        pytest.raises(
+            testing.ServerFailed, match=r"(?s)auth\.frozen.*import.*code: plugin_unusable"
+        ),
         testing.server(QUICK_WATCHDOG | {"authProvider.1": "plugin:frozen"}),
     ):
         pass

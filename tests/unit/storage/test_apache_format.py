@@ -486,5 +486,5 @@ def test_a_string_longer_than_the_limit_is_refused_before_it_comes(
     writer: GenerationWriter,
 ) -> None:
     stream = bytes(8) + node(b"/a", data=struct.pack(">i", 1001) + bytes(1001))
-    with pytest.raises(FormatError, match=r"\(1001\).* 1000 bytes.*jute\.maxbuffer"):
+    with raises("file_damaged", 1001, "1000 bytes", "jute.maxbuffer"):
         read_stream(io.BytesIO(stream), writer, limit=1000)

@@ -103,9 +103,9 @@ def test_an_older_log_is_refused_where_it_may_be_a_real_loss(live: Live, tmp_pat
     log_volume = shutil.copytree(live.copy, tmp_path / "volume")
     live.write()
     live.take(TREE)
-    with pytest.raises(LogBehind, match=r"ends .* tree \(0x"):
+    with raises("log_behind", "tree"):
         started(live.copy, replace(EAGER, force_sync=False))
-    with pytest.raises(LogBehind, match=r"ends .* tree \(0x"):
+    with raises("log_behind", "tree"):
         Engine(live.copy, log_volume, EAGER, effects_of=effects_of)
 
 

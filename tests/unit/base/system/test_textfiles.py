@@ -76,7 +76,7 @@ def test_a_jaas_file_without_the_section_is_reported(tmp_path, caplog):
 
 
 def test_a_comment_of_another_syntax_in_a_jaas_file():
-    with pytest.raises(OperatorError, match=r"jaas:1: .*comment.* //"):
+    with raises("invalid_jaas", "jaas:1", "//"):
         jaas.parse("# users\n" + JAAS, "jaas")
 
 

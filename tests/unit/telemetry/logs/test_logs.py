@@ -190,7 +190,7 @@ def test_levels_change_at_run_time(tmp_path: Path) -> None:
     logs.setup(path)
     log.debug("a.two")
     path.write_text("level: loud\n")
-    with pytest.raises(OperatorError, match=r"loud .*level"):
+    with raises("invalid_value", "loud"):
         logs.setup(path)
     log.debug("a.three")
     path.write_text(before)

@@ -27,6 +27,7 @@ from net_support import (
 )
 
 from tests.harness.data_files import new_generation
+from tests.harness.errors import raises
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
@@ -321,6 +322,6 @@ def test_the_seal_covers_the_whole_snapshot(fault: str | None) -> None:
         frames = frames.replace(stored(b"first"), stored(b"other"))
     reader = FrameReader(io.BytesIO(frames), ZXID + (fault == "another zxid"))
     assert len(reader.read(11)) == 11
-    refused = pytest.raises(OperatorError, match=r"checksum .*whole")
+    refused = raises("snapshot_damaged", "checksum")
     with refused if fault else contextlib.nullcontext():
         reader.verify(b"")
