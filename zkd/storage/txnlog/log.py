@@ -48,11 +48,13 @@ INSERTS: Final = [
     "INSERT INTO txn VALUES" + ",".join(["(?,?,?)"] * rows) for rows in range(ROWS_AT_ONCE + 1)
 ]
 """The INSERT statement for each number of rows. One statement is faster than one for each row."""
-SELECT = "SELECT zxid, body, crc FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
+CRC = "ifnull(CAST(crc AS INTEGER), 0)"
+"""A row's CRC in a query. Damage can give the column any type, and the next CRC starts from it."""
+SELECT = f"SELECT zxid, body, {CRC} FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
 FIRST = "SELECT zxid FROM txn ORDER BY zxid LIMIT 1"
-LAST = "SELECT zxid, crc FROM txn ORDER BY zxid DESC LIMIT 1"
-CRC_UP_TO = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT 1"
-NTH = "SELECT zxid, crc FROM txn WHERE zxid <= ? ORDER BY zxid LIMIT 1 OFFSET ?"
+LAST = f"SELECT zxid, {CRC} FROM txn ORDER BY zxid DESC LIMIT 1"
+CRC_UP_TO = f"SELECT zxid, {CRC} FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT 1"
+NTH = f"SELECT zxid, {CRC} FROM txn WHERE zxid <= ? ORDER BY zxid LIMIT 1 OFFSET ?"
 NEXT = "SELECT zxid FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT 1"
 JOINED = (
     "SELECT CAST(group_concat(body, '') AS BLOB), json_group_array(length(body)) FROM txn"
@@ -66,10 +68,10 @@ JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
 """The maximum bytes of transactions that one query concatenates, unless it reads a single row."""
-BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
+BACKWARDS = f"SELECT zxid, body, {CRC} FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = (
-    f"SELECT length(body), CASE WHEN {IS_REFERENCE} THEN body END FROM txn"
+    f"SELECT ifnull(length(body), 0), CASE WHEN {IS_REFERENCE} THEN body END FROM txn"
     " WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
 )
 REFERENCES = (
