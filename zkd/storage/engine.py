@@ -619,7 +619,6 @@ class Engine:
             return  # the log has every transaction
         self._claim()
         if not self.lost():  # as in SQLite's close
-            self._queue.close()
             self.keeper.finish()
             self.tree.halt()  # its thread may be shrinking the file
             database.empty_wal(self.tree.db)

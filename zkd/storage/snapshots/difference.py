@@ -284,7 +284,7 @@ class Difference:
         the deletion fails, and these writes update the old znode instead."""
         version, counter, aversion, _, _ = _numbers(live_row.stat)
         wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row.stat)
-        if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row.stat).children:
+        if self._kind(wanted_row)[0] != CONTAINER:  # whose counter rises with its first child
             wanted_counter = _highest(wanted_counter, counter)
         create = self._create(wanted_row, rewrite.later(wanted_version, version), wanted_counter)
         is_exposed = live_row.data != wanted_row.data and live_row.acl != wanted_row.acl
@@ -339,8 +339,6 @@ class Difference:
 
     def _kind(self, row: NamedRow) -> tuple[int, int]:
         """Return the kind of a znode, and its TTL in ms or 0."""
-        if row is END:
-            return 0, 0
         owner = _numbers(row.stat).owner
         what = kind(owner, self._settings)
         return what, ttl_ms(owner) if what == TTL else 0
@@ -357,9 +355,9 @@ class Difference:
 
     def _is_skipped(self, parent: str) -> bool:
         """Whether the comparison skips the children of `parent`. It skips all znodes below a znode
-        that is recreated, is a live ephemeral, or cannot be created for lack of archived data."""
-        while (self.replaced or self.ephemerals or self._absent) and parent:
-            if parent in self.replaced or parent in self.ephemerals or parent in self._absent:
+        that is recreated or is a live ephemeral."""
+        while (self.replaced or self.ephemerals) and parent:
+            if parent in self.replaced or parent in self.ephemerals:
                 return True
             parent = parent[: parent.rfind("/")]
         return False

@@ -148,7 +148,6 @@ class FoldQueue:
             more = self._fold_pending(min(committed, self._pending_upto), deadline)
             if self.has_pending_rows:
                 return more
-            self._waiting_bytes = 0
             if self._committed:
                 self.close()
         batches = self._committed
