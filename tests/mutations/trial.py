@@ -159,6 +159,7 @@ def _try(function: FunctionType, code: CodeType, items: list, seconds: dict[str,
         raise KeyboardInterrupt
 
     function.__code__ = code
+    items[0].config.pluginmanager.unregister(name="terminalreporter")  # a mutant may close its file
     os.dup2(1, 2)
     for number in (signal.SIGPROF, signal.SIGALRM):
         signal.signal(number, time_out)
