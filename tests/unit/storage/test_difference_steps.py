@@ -234,13 +234,14 @@ CASES = {
             "/c": node(at=(1, 2, 1, 1)),
             "/d": node(at=(1, 1, 1, 2)),
             "/d/z": PLAIN,
+            "/da": PLAIN,
         },
         {
             **dict.fromkeys(("/a", "/b", "/c", "/d", "/e"), node(OMITTED, ANN)),
             **dict.fromkeys(("/b/x", "/e/x", "/e/x/y"), PLAIN),
         },
-        [set_acl("/a", ANN, 0), create("/b/x", 1), delete("/d/z")],
-        3,
+        [set_acl("/a", ANN, 0), create("/b/x", 1), delete("/d/z"), delete("/da")],
+        4,
         omitted=["/b", "/c", "/d", "/e", "/e/x", "/e/x/y"],
     ),
     "a subtree gets its missing ancestors, and nothing else changes": case(
@@ -297,6 +298,7 @@ def test_a_restore_that_needs_an_omitted_value_is_refused(tmp_path, live, below)
     with pytest.raises(OperatorError) as caught:
         compared(tmp_path, live, wanted, below=below)
     assert (caught.value.where, bool(caught.value.what)) == ("/a", True)
+    assert caught.value.code == "values_omitted" or not live
 
 
 def test_the_paths_to_delete_wait_in_a_file_without_journal_or_syncs(tmp_path, monkeypatch):
