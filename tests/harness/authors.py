@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from click.testing import CliRunner
 
@@ -37,14 +39,22 @@ def moved(client: wire.Client, port: int, source: str) -> wire.Client:
 
 
 def shown(server: object, *options: str) -> dict[str, Author | str]:
-    """By path: the author that `zkd history` prints, or the reason why there is none."""
+    """By path: the author that `zkd history` prints, or why there is none: the reason's code
+    and the servers that it names, such as "no_answer 2"."""
     arguments = ["/", str(server), "-R", "--op", "create", "--json", *options]
     done = CliRunner().invoke(history, arguments, catch_exceptions=False)
     return {
-        one["path"]: one["author_unknown"]
+        one["path"]: _reason(one)
         or (one["address"].partition(":")[0], one["identity"], one["server"])
         for one in map(json.loads, done.stdout.splitlines())
     }
+
+
+def _reason(change: dict[str, Any]) -> str:
+    if change["author_unknown"] is None:
+        return ""
+    servers = re.findall(r"server (\d+)", change["author_unknown"])
+    return " ".join([change["author_unknown_code"], *servers[:1]])
 
 
 def stored(data_dir: Path) -> dict[str, Author | None]:

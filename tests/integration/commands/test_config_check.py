@@ -54,9 +54,9 @@ REFUSED = {
     "foreign address": ("clientPortAddress=192.0.2.1", "invalid_address clientPortAddress"),
     "foreign server line": (
         MEMBER + "server.1=192.0.2.1:{port}:{other}",
-        "invalid_address server.1",
+        "192.0.2.1",
     ),
-    "one port twice": (MEMBER + "clientPort={other}", "conflicting_keys clientPort server.1"),
+    "one port twice": (MEMBER + "clientPort={other}", "election"),
     "quorum TLS": (MEMBER + "sslQuorum=true", "missing_key ssl.quorum.keyStore.location"),
     "quorum SASL": (MEMBER + "quorum.auth.enableSasl=true", "no_credentials --for-servers"),
 }

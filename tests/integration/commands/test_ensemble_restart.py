@@ -100,7 +100,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         )
         assert (status, len(order)) == (1, 2), text
         assert order[0] == order[1]
-        assert_error(text, "rolled_back")
+        assert_error(text, "change_reverted")
         assert "--done" not in text
 
 

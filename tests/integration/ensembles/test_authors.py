@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import shutil
 import signal
 from collections.abc import Awaitable, Callable
@@ -95,11 +94,9 @@ def test_a_session_that_moves_to_apache_zookeeper_does_not_keep_its_address():
             members.kill(1)
             with moved(client, members.address(3)[1], "127.0.1.3") as client:
                 create(client, "/after")
-            apache = "runs Apache ZooKeeper and records no clients"
-            reason = {"/apache": f"The session was opened on server 3, which {apache}."}
-            wait_until_shown(data(members, 2), before | reason)
+            wait_until_shown(data(members, 2), before | {"/apache": "not_recorded 3"})
             after = until(lambda: shown(data(members, 2)).get("/after"))
-            assert re.search("opened on server 1, which .*not answer", after)
+            assert after == "no_answer 1"
 
     run("ZZA", work)
 
@@ -124,9 +121,7 @@ def test_an_upgrade_brings_the_old_authors_and_a_rollback_keeps_them(tmp_path):
             await members.serving()
 
         await restart(1, None)
-        older = "runs an earlier release of zkd and does not share its clients"
-        reason = f"The session was opened on server 2, which {older}."
-        wait_until_shown(data(members, 1), {"/old1": reason})
+        wait_until_shown(data(members, 1), {"/old1": "older_release 2"})
         await restart(2, None)
         await restart(3, None)
         authors |= write(members, 2, "/new")
@@ -148,8 +143,7 @@ def test_a_member_without_a_history_shows_the_others_clients_and_records_none():
         await members.serving()
         write(members, 3, "/off")
         authors = write(members, 1, "/on")
-        off = "records no clients (history.retain=off)"
-        authors["/off"] = f"The session was opened on server 3, which {off}."
+        authors["/off"] = "not_recorded 3"
         for sid in members.places:
             wait_until_shown(data(members, sid), authors)
         assert not (data(members, 3) / "history").exists()
@@ -300,7 +294,7 @@ def test_a_half_open_connection_is_not_the_author_of_writes_elsewhere(
             for sid in (old, leader):
                 wait_until_stored(servers[sid].data_dir, known)
                 assert stored(servers[sid].data_dir)["/elsewhere"] is None
-                assert "no record" in shown(servers[sid].data_dir)["/elsewhere"]
+                assert shown(servers[sid].data_dir)["/elsewhere"].startswith("not_recorded ")
 
         # The same holds for a connection that has ended in a crash.
         with wire.Client(servers[old].port, source="127.0.0.7") as client:

@@ -33,7 +33,7 @@ def restores(hosts: str, port: int) -> None:
         assert undo_deletion("/app")["created"] == 2
         assert (client.get("/app")[0], client.get("/app/config")[0]) == (b"kept", b"1")
         client.delete(client.create("/app/item-", sequence=True))
-        assert "running this version" in undo_deletion("/app")["error"]
+        assert "zkd leader move" in undo_deletion("/app")["error"]
         assert client.exists("/app") is None
 
 

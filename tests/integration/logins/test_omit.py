@@ -17,7 +17,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import wire
 from tests.harness.admin import ON, Listener, ask, began, port_of
-from tests.harness.errors import codes_in
+from tests.harness.errors import assert_fails, codes_in
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -147,9 +147,8 @@ def test_the_commands_say_omitted(server: testing.Server, run_zkd: RunZkd) -> No
         "/token": 72,
     }
     assert (shown["/app/secrets-not"]["data"], shown["/app/secrets"]["data"]) == ("public", "")
-    status, printed = run_zkd("show", "/token", data, "--raw")
-    assert (status, "omits the value" in printed) == (2, True)
-    status, printed = run_zkd("diff", before, "now", "/token", data, "--with-data")
+    assert_fails(run_zkd("show", "/token", data, "--raw"), "values_omitted", "--from-backup")
+    printed = run_zkd("diff", before, "now", "/token", data, "--with-data")[1]
     assert "data 48 bytes (omitted) -> 72 bytes (omitted)" in printed
     assert "    + data omitted" in printed
     query = "select size, omitted, data, text from history where path = '/token' limit 1"

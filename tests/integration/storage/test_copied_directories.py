@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import assert_error
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.trees import zxid_on_disk
@@ -52,21 +53,21 @@ def config_file(path: Path, data_dir: Path, port: int) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("command", "refusal"),
+    ("command", "code"),
     [
-        ("restore {} --path /app --to-zxid 2", "no server is running"),
-        ("sessions {}", "no server is running"),
-        ("shell -s {} delete /app/kept", "is not the address of a server running on"),
-        ("status {}", "is not the address of a server running on"),
-        ("ensemble status {}", "is not the address of a server running on"),
-        ("doctor digest {}", "is not the address of a server running on"),
+        ("restore {} --path /app --to-zxid 2", "not_running"),
+        ("sessions {}", "not_running"),
+        ("shell -s {} delete /app/kept", "other_server"),
+        ("status {}", "other_server"),
+        ("ensemble status {}", "other_server"),
+        ("doctor digest {}", "other_server"),
     ],
 )
 def test_a_command_for_the_copy_does_not_reach_the_original(
-    original: Server, copy: Path, command: str, refusal: str, capsys: pytest.CaptureFixture[str]
+    original: Server, copy: Path, command: str, code: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert cli.main(command.format(copy).split()) == 2
-    assert refusal in capsys.readouterr().err
+    assert_error(capsys.readouterr().err, code)
     assert original.client().exists("/app/kept")
 
 

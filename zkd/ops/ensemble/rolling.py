@@ -190,7 +190,9 @@ class Rolling:
         unhealthy = f"the ensemble is still not healthy: {one_line(reasons)}"
         end = unhealthy if reasons else "all members are serving again"
         what = f"{error}\nThe change was rolled back on that member, and {end}"
-        raise NotBack(member, "ensemble_unhealthy" if reasons else "rolled_back", what) from None
+        raise NotBack(
+            member, "ensemble_unhealthy" if reasons else "change_reverted", what
+        ) from None
 
 
 def _change(before: MemberInfo, after: MemberInfo) -> str:
