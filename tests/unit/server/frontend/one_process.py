@@ -9,10 +9,14 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable
+from importlib.metadata import entry_points
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any, Final
 from weakref import WeakSet
+
+import pytest
 
 from tests.harness import connection_states, wire
 from zkd.base.bus import messages as bus
@@ -21,6 +25,8 @@ from zkd.base.bus.places import listen
 from zkd.base.jute.protocol import Op
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
+from zkd.plugins import loader
+from zkd.plugins.api import ENTRY_POINT_GROUP
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection
@@ -34,6 +40,8 @@ PEER_LAUNCH: Final = 2
 LAUNCH: Final = 1
 INCARNATION: Final = 1
 SESSION: Final = 0x100000000000001
+NEGATIVE_SESSION: Final = -(1 << 62)
+"""A session of a server with an ID from 128 on. Settings decide how a stat shows such an owner."""
 PASSWORD: Final = bytes(range(16))
 Item = tuple[int, int, int, Any]
 """One request as the peer gets it: number of the connection, xid, opcode, payload."""
@@ -42,6 +50,25 @@ Item = tuple[int, int, int, Any]
 def open_engine(config: Config) -> Engine:
     settings = storage_settings(config)
     return Engine(config.data_dir, config.data_log_dir, settings, effects_of=replayer(settings))
+
+
+def _new_data_files() -> dict[str, bytes]:
+    with TemporaryDirectory() as folder:
+        config = load(None, {"dataDir": folder})
+        open_engine(config).close()
+        files = [path for path in Path(folder).rglob("*") if path.is_file()]
+        return {str(path.relative_to(folder)): path.read_bytes() for path in files}
+
+
+DATA_FILES: Final = _new_data_files()
+ENTRY_POINTS: Final = list(entry_points(group=ENTRY_POINT_GROUP))
+"""Making a data directory and finding the plugins would take most of each test's time."""
+
+
+def frames(*requests: tuple[int, bytes], first_xid: int = 1) -> bytes:
+    """The bytes of several requests, each given as its opcode and body."""
+    numbered = enumerate(requests, first_xid)
+    return b"".join(wire.frame(wire.request(xid, *request)) for xid, request in numbered)
 
 
 class Transport:
@@ -157,13 +184,16 @@ class Peer:
     def work(self, requests: list[Item] | None = None, *, durable: bool = True) -> None:
         """Do what has been asked, in one batch; not `durable`: storage has not written it yet."""
         txns, answers = self.prepare(requests)
+        self.announce(txns, answers)
+        if txns and durable:
+            self.tell(bus.DurableMessage, 0, self.zxid, 0, -1)
+
+    def announce(self, txns: list[Any], answers: list[Any]) -> None:
         if answers:
             self.tell(bus.AnswersMessage, self.seq, answers)
         if txns:
             self.seq += 1
             self.tell(bus.TxnsMessage, self.seq - 1, txns)
-            if durable:
-                self.tell(bus.DurableMessage, 0, self.zxid, 0, -1)
 
     def prepare(self, requests: list[Item] | None = None) -> tuple[list[Any], list[Any]]:
         """The transactions and the answers for the requests. The front-end is not told of them."""
@@ -232,8 +262,7 @@ class Client:
 
     def send(self, data: bytes) -> None:
         """These bytes come from the client."""
-        self.transport.protocol.data_received(data)
-        connection_states.check([self.connection])
+        self.feed(data)
         self.front.iterate()
 
     def request(self, op: int, body: bytes = b"") -> int:
@@ -241,6 +270,28 @@ class Client:
         self.xid += 1
         self.send(wire.frame(wire.request(self.xid, op, body)))
         return self.xid
+
+    def batch(self, *requests: tuple[int, bytes]) -> None:
+        """Several requests arrive together, and the event loop does nothing else."""
+        self.feed(frames(*requests, first_xid=self.xid + 1))
+        self.xid += len(requests)
+
+    def feed(self, data: bytes) -> None:
+        self.transport.protocol.data_received(data)
+        connection_states.check([self.connection])
+
+    def codes(self) -> list[tuple[int, int]]:
+        """The xid and the error code of each reply or event that has come."""
+        return [(xid, err) for xid, _, err, _ in self.replies()]
+
+    def xids(self) -> list[int]:
+        return [xid for xid, _ in self.codes()]
+
+    def drain(self) -> None:
+        """The socket takes all that was written, and whatever follows."""
+        self.transport.is_full, self.transport.unread = False, 0
+        if self.connection.write_paused:
+            self.protocol.resume_writing()
 
     def replies(self) -> list[tuple[int, int, int, bytes]]:
         """What has come: xid, zxid, error and body of each reply or event."""
@@ -275,7 +326,9 @@ class InOneProcess:
     def __init__(self, folder: Path, **settings: str) -> None:
         given = {"dataDir": str(folder / "data"), "frontends": "1"}
         config = load(None, given | settings)
-        open_engine(config).close()
+        for name, content in DATA_FILES.items():
+            (config.data_dir / name).parent.mkdir(exist_ok=True)
+            (config.data_dir / name).write_bytes(content)
         self.clients: WeakSet[Client] = WeakSet()
         self.peer = Peer(folder, self.check)
         self.control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -283,7 +336,9 @@ class InOneProcess:
         child = Child("frontend 1", LAUNCH, config, theirs, folder, Board(config.frontends))
         child.launches = {"peer": PEER_LAUNCH, "frontend 1": LAUNCH}
         self.loop = asyncio.new_event_loop()
-        self.frontend = FrontEndProcess(child, child.join_bus(), self.loop)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(loader, "entry_points", lambda group: ENTRY_POINTS)
+            self.frontend = FrontEndProcess(child, child.join_bus(), self.loop)
         assert child.on_launches is not None
         child.on_launches(child.launches)
         self.peer.begin(self.frontend)
@@ -305,6 +360,15 @@ class InOneProcess:
         """Check the states of the open connections, and of the closed ones that the test holds."""
         held = {client.connection for client in self.clients}
         connection_states.check(held.union(self.frontend.clients.connections.values()))
+
+    def turn(self) -> None:
+        """Run only the callbacks that are due now."""
+        self.loop.call_soon(self.loop.stop)
+        self.loop.run_forever()
+        self.check()
+
+    def metric(self, name: str) -> Any:
+        return self.frontend.metrics.registry.dump().get(name)
 
     def until(self, done: Callable[[], object], limit_s: float = 5.0) -> None:
         """Let the event loop go on until this is so."""

@@ -9,10 +9,12 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
+from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.plugins import loader
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Provenance
+from zkd.server.frontend.reading import reads
 from zkd.server.frontend.reporting import audit
 from zkd.server.frontend.reporting.audit import Audit
 
@@ -112,3 +114,58 @@ def test_without_a_sink_there_is_no_audit(front: InOneProcess) -> None:
     registry = frontend.metrics.registry
     nothing = loader.PluginSet()
     assert audit.open_audit(frontend.child, frontend.log, registry, frontend.auth, nothing) is None
+
+
+@pytest.mark.parametrize("all_reads", [False, True])
+def test_each_read_of_a_multi_read_is_audited(begin: Begin, sink: Memory, all_reads: bool) -> None:
+    front = begin(**{"audit.enable": "true", "audit.reads": str(all_reads).lower()})
+    client = front.client()
+    client.ask(wire.CREATE, wire.create("/secret", b"", MINE, 0))
+    parts = [(wire.GET_DATA, wire.watched(path)) for path in ("/", "/none", "/secret")]
+    client.ask(wire.MULTI_READ, wire.multi(parts))
+    client.ask(wire.GET_ACL, wire.text("/none"))
+    client.ask(wire.GET_CHILDREN, wire.watched(""))
+    client.ask(wire.GET_CHILDREN, wire.watched("/secret"))
+    client.ask(wire.GET_EPHEMERALS, wire.text("/"))
+    events(front, sink)
+    expected = [
+        ("getData", "/", 0),
+        ("getData", "/none", -101),
+        ("getData", "/secret", -102),
+        ("getAcl", "/none", -101),
+        ("getChildren", "", 0),
+        ("getChildren", "/secret", -102),
+    ]
+    found = [(event.operation, event.znode, event.error) for event in sink.seen[2:]]
+    assert found == [event for event in expected if all_reads or event[2] == -102]
+
+
+def test_the_ephemerals_of_an_ended_session_are_audited(begin: Begin, sink: Memory) -> None:
+    front = begin(**{"audit.enable": "true"})
+    client = front.client()
+    client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, wire.EPHEMERAL))
+    client.ask(wire.CLOSE_SESSION)
+    assert [path for _, _, path in events(front, sink)] == [None, "/a", "/a"]
+    assert sink.seen[-1].session == client.connection.session
+
+
+def test_a_long_filtered_listing_that_is_denied_is_audited(begin: Begin, sink: Memory, monkeypatch):
+    monkeypatch.setattr(reads, "SLICE_NAMES", 1)
+    front = begin(**{"audit.enable": "true", "clickhouse.extensions": "true"})
+    client = front.client()
+    client.ask(wire.CREATE, wire.create("/secret", b"", MINE, 0))
+    client.request(Op.FILTERED_LIST, wire.watched("/") + b"\1")
+    front.until(lambda: client.transport.written)
+    assert events(front, sink)[2:] == [("getChildren", "failure", "/")]
+
+
+def test_the_reads_of_a_stream_are_audited_once(begin: Begin, sink: Memory, monkeypatch) -> None:
+    monkeypatch.setattr(reads, "STREAMED_REQUEST", 0)
+    front = begin(**dict.fromkeys(("audit.enable", "audit.reads", "clickhouse.extensions"), "true"))
+    client = front.client()
+    client.ask(wire.GET_DATA, wire.watched("/keeper/api_version"))
+    client.request(wire.MULTI_READ, wire.multi([(wire.EXISTS, wire.watched("/"))]))
+    front.until(lambda: client.transport.written)
+    front.frontend.reads.clickhouse.change(False)
+    front.client().ask(Op.FILTERED_LIST, wire.text(None))
+    assert events(front, sink)[2:] == [("exists", "success", "/"), ("getChildren", "failure", "")]

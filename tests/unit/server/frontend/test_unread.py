@@ -49,10 +49,6 @@ def drain(client: Client) -> None:
     client.front.iterate()
 
 
-def xids(client: Client) -> list[int]:
-    return [reply[0] for reply in client.replies()]
-
-
 def send(client: Client, xid: int, size: int = 0) -> None:
     client.connection.reply(xid, 0, bytes(size))
     client.connection.flush()
@@ -65,12 +61,12 @@ def test_what_waits_behind_a_full_transport_is_sent_in_order(
     client = behind(front, MB)
     for xid in (1, 2, 3):
         send(client, xid, 40_000)
-    assert xids(client) == [0]
+    assert client.xids() == [0]
     if closed:
         client.connection.close("session ended")
     assert not client.transport.closing
     drain(client)
-    assert xids(client) == [1, 2, 3]
+    assert client.xids() == [1, 2, 3]
     assert client.transport.closing == closed
     assert front.frontend.unread.total == 0
 
@@ -92,14 +88,14 @@ def test_a_large_read_waits_for_room_and_keeps_its_place(
     reader.request(wire.DELETE, wire.versioned("/large", -1))
     assert other.ask(wire.EXISTS, READ)[0] == 0
     other.request(op, body)
-    assert (xids(reader), xids(other)) == ([1], [])
+    assert (reader.xids(), other.xids()) == ([1], [])
     drain(slow)
     front.peer.work()
     assert [(xid, len(reply) > 50_000) for xid, _, _, reply in reader.replies()] == [
         (2, True),
         (3, False),
     ]
-    assert xids(other) == [other.xid]
+    assert other.xids() == [other.xid]
 
 
 def test_a_read_that_waits_loads_no_data(front: InOneProcess) -> None:
@@ -107,7 +103,7 @@ def test_a_read_that_waits_loads_no_data(front: InOneProcess) -> None:
     reader, view = front.client(), front.frontend.replica.view
     loads = view.hits + view.misses
     reader.request(wire.GET_DATA, READ)
-    assert (xids(reader), view.hits + view.misses) == ([], loads)
+    assert (reader.xids(), view.hits + view.misses) == ([], loads)
     for path in ("/", "/zookeeper", "/missing"):  # from memory, and from the tree file
         assert view.data_bytes(path) == 0
     assert view.reader.stat("/zookeeper") == view.get("/zookeeper").stat
@@ -119,7 +115,7 @@ def test_a_client_whose_read_waits_is_pinged(front: InOneProcess) -> None:
     reader.request(wire.GET_DATA, READ)
     reader.connection.answered_at -= 10
     front.frontend.tick()
-    assert xids(reader) == [wire.PING_XID]
+    assert reader.xids() == [wire.PING_XID]
 
 
 def test_only_clients_without_progress_are_closed_and_only_if_others_wait(
@@ -203,9 +199,9 @@ def test_a_listing_of_long_names_waits_for_room(front: InOneProcess, cached: boo
         client.ask(wire.GET_CHILDREN, READ)
     slow = fill(front)
     xid = client.request(wire.GET_CHILDREN, READ)
-    assert not xids(client)
+    assert not client.xids()
     drain(slow)
-    assert xids(client) == [xid]
+    assert client.xids() == [xid]
 
 
 @pytest.mark.parametrize(("unread", "size"), [([MB] * 9, 50_000), ([BOUND], 10**6)])
