@@ -147,47 +147,59 @@ class StatedIdentities:
         }
 
 
+class LowEpoch:
+    """Tells a leader whose epoch stays too low from a server that is merely cut off. A deposed
+    leader, an observer master or a relay can each state an old epoch for a short time."""
+
+    def __init__(self, init_ms: int, sync_ms: int) -> None:
+        self._proof_ms = 2 * init_ms + sync_ms
+        """The time after which a server that is cut off has certainly left its role."""
+        self._seen: tuple[int, int] | None = None
+        """The ID of the leader, and its epoch."""
+        self._first_ms = 0
+        self.persists = False
+        """Whether the same leader and epoch have been seen for longer than `_proof_ms`."""
+
+    def seen(self, leader: int, epoch: int, now_ms: int) -> None:
+        """Record that `leader` is said to have an epoch that is too low."""
+        if self._seen != (leader, epoch):
+            self._seen, self._first_ms = (leader, epoch), now_ms
+        self.persists = self.persists or now_ms - self._first_ms > self._proof_ms
+
+    def forget(self) -> None:
+        self._seen, self.persists = None, False
+
+
 class Abstention:
     """Keeps a server out of elections while its data seems to belong to another ensemble.
 
     Without ensemble IDs, the only sign is a leader whose epoch is below this server's currentEpoch.
     This server would win the next election and replace the others' data. A deposed leader gives the
     same sign briefly, so one sign suspends voting only for initLimit. A sign that persists suspends
-    voting until this server serves or restarts.
-
-    An observer master or a relay that is cut off gives the sign too, whatever the leader's epoch
-    is. A sign from such a server therefore counts only if it persists.
+    voting until this server serves or restarts. A sign from an observer master or a relay counts
+    only if it persists.
     """
 
     def __init__(self, init_ms: int, sync_ms: int) -> None:
         self._lapse_ms = init_ms
-        self._proof_ms = 2 * init_ms + sync_ms
-        """After this time, a leader with a lower epoch cannot be merely a deposed leader."""
-        self._by: tuple[int, int] | None = None
-        """The ID and epoch of the leader whose epoch is below this server's currentEpoch."""
-        self._first_ms = self._last_ms = 0
+        self._sign = LowEpoch(init_ms, sync_ms)
         self._lapses_at_ms = 0
 
     def refused(self, leader: int, epoch: int, now_ms: int, *, is_direct: bool) -> None:
         """Record that the epoch of `leader` is below this server's current epoch. `is_direct` says
         whether the leader itself has sent that epoch."""
-        if self._by != (leader, epoch) and not self._is_proven:
-            self._by, self._first_ms = (leader, epoch), now_ms
-        self._last_ms = now_ms
+        self._sign.seen(leader, epoch, now_ms)
         if is_direct:
             self._lapses_at_ms = now_ms + self._lapse_ms
 
     def holds(self, now_ms: int) -> bool:
         """Whether this server must not vote now."""
-        return self._by is not None and (self._is_proven or now_ms < self._lapses_at_ms)
+        return self._sign.persists or now_ms < self._lapses_at_ms
 
     def end(self) -> None:
         """Let this server vote again, because it has begun to serve."""
-        self._by, self._lapses_at_ms = None, 0
-
-    @property
-    def _is_proven(self) -> bool:
-        return self._by is not None and self._last_ms - self._first_ms > self._proof_ms
+        self._sign.forget()
+        self._lapses_at_ms = 0
 
 
 # ---- on the wire

@@ -605,6 +605,7 @@ class QuorumPeer:
         self.state.keep_progress(self.state.marks, rolled_back=False)
         self.state.doubts = None
         self.state.abstention.end()
+        self.state.below_accepted.forget()
         self._suspicion.begin()
         self.election.fle.established(self.role.epoch)
         self._agree_among_learners()

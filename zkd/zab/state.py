@@ -14,7 +14,7 @@ from zkd.zab import outputs
 from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory, Positions
-from zkd.zab.identities import Abstention
+from zkd.zab.identities import Abstention, LowEpoch
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.learning.freshness import Freshness
 from zkd.zab.progress import DiskMarks, owner_of
@@ -57,6 +57,8 @@ class PeerState:
         if self.progress is not None and self.progress.ensemble != self._owner():
             self.progress = DiskMarks()
         self.abstention = Abstention(settings.init_ms, settings.sync_ms)
+        self.below_accepted = LowEpoch(settings.init_ms, settings.sync_ms)
+        """The leader whose epoch is below the accepted epoch, since this server last served."""
         self.freshness = Freshness()
         self.now_ms = 0
         self.side_stalls = 0

@@ -266,9 +266,9 @@ def test_one_old_epoch_from_an_observer_master_is_no_sign_of_foreign_data(curren
         outputs = hand.packets(conn, leader_info(2))
         assert of(outputs, o.Close)
         reported.append(bool(of(outputs, o.LeaderBelow)))
-        assert hand.peer.abstains() is reported[-1]
+        assert hand.peer.abstains() is (reported[-1] and current == 5)
         hand.now += SETTINGS.init_ms - 1
-    assert (reported[0], reported[-1]) == (False, current == 5)
+    assert (reported[0], reported[-1]) == (False, True)
 
 
 def test_a_copy_with_another_list_shares_no_server_with_its_original():

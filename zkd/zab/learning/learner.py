@@ -262,7 +262,8 @@ class Learner:
             is_direct = self.relay is None and not state.settings.behind_master
             if epoch < state.current:
                 state.abstention.refused(self.leader, epoch, state.now_ms, is_direct=is_direct)
-            if is_direct or state.abstention.holds(state.now_ms):
+            state.below_accepted.seen(self.leader, epoch, state.now_ms)
+            if is_direct or state.below_accepted.persists:
                 state.out.append(LeaderBelow(self.leader, epoch, state.accepted, state.current))
             raise PeerFault(f"epoch {epoch} is below the accepted epoch {state.accepted}")
         if epoch == state.accepted:
