@@ -10,6 +10,7 @@ import apsw
 import pytest
 from storage_model import Model, feed, open_engine
 
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.storage.repair.check import IN_TREE, check
 from zkd.storage.settings import StorageSettings
@@ -71,3 +72,16 @@ def test_a_page_that_the_tree_needs_is_not_dropped(tmp_path):
     with pytest.raises(OperatorError):
         open_engine(folder, replace(SETTINGS, accept_log_end=True))
     assert (folder / "log/transactions.db").read_bytes() == before
+
+
+def test_no_transaction_is_dropped_if_the_tree_is_damaged_too(tmp_path):
+    """The log may then have the only intact copy of a znode."""
+    folder = crashed(tmp_path, 1)
+    (tree,) = folder.glob("data/tree-*.db")
+    content = bytearray(tree.read_bytes())
+    content[content.rindex(b"n200-") + 100] ^= 1
+    tree.write_bytes(content)
+    with raises("tree_damaged", str(tree)):
+        open_engine(folder, SETTINGS)
+    with closing(LogReader(folder / "log/transactions.db")) as reader:
+        assert [zxid for zxid, _ in reader.read(150)] == list(range(151, LAST + 1))

@@ -331,14 +331,22 @@ def _require_sound(
 ) -> None:
     """Check all of a tree file that is suspect for the reason `fault`; raise TreeDamaged for any
     defect. A missing digest is a defect: only the digest shows that all pages are of one moment."""
-    tree, rows = opened.tree, max(1, opened.log.count(opened.tree.zxid))
+    tree = opened.tree
+    if tree.zxid and not tree.digest:
+        raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
+    _require_intact(tree, settings, fault, progress, max(1, opened.log.count(tree.zxid)))
+
+
+def _require_intact(
+    tree: TreeWriter, settings: StorageSettings, fault: str, progress: Progress | None, rows: int
+) -> None:
+    """Read all of a tree file, and raise TreeDamaged for any defect. `rows` is the total that
+    `progress` is told."""
 
     def report(_what: str, _done: int, _total: int) -> None:
         if progress is not None:
             progress(0, rows)
 
-    if tree.zxid and not tree.digest:
-        raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
     for finding in check_tree_file(tree.path, tree.id, settings.tree, report):
         raise TreeDamaged(f"{fault}; {finding.what}", str(tree.path), MEND_TREE)
 
@@ -354,6 +362,7 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
             "at the end of the log"
         )
     if has_damaged_page(log, progress, thorough=settings.accept_log_end):
+        _require_intact(tree, settings, f"{log.path} has a damaged page", progress, 1)
         keep_only_rows_above(log, tree.zxid)
         opened.forgotten = log.meta.purged_to
         opened.notes.append(
