@@ -67,7 +67,8 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
 
 
 def main() -> int:
-    """Run the job on standard input, and write its result to standard output."""
+    """Run the job on standard input, and write its result to standard output. The result keeps its
+    form, because a running server of an earlier release starts this program after an upgrade."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # what is half done is removed
     die_with_parent(os.getppid())
     job = json.load(sys.stdin)
@@ -90,12 +91,11 @@ def main() -> int:
             )
             answer = taken.as_object()
     except OperatorError as error:
-        answer = {"error": error.fields()}
+        answer = {"error": [error.what, error.where, error.mend], "code": error.code}
         answer["no_snapshot"] = isinstance(error, NoSnapshot)
     except (apsw.Error, OSError, ValueError) as error:
         traceback.print_exc()
-        failure = OperatorError(f"{type(error).__name__}: {error}", job["raw"].get("dataDir", ""))
-        answer = {"error": failure.fields()}
+        answer = {"error": [f"{type(error).__name__}: {error}", job["raw"].get("dataDir", ""), ""]}
     with suppress(BrokenPipeError):  # the server has stopped meanwhile
         os.write(sys.stdout.fileno(), json.dumps(answer).encode())
     return 0

@@ -115,7 +115,8 @@ class Snapshots:
                 "see its output in the server's log",
             ) from None
         if "error" in answer:
-            raise (NoSnapshot if answer.get("no_snapshot") else OperatorError)(**answer["error"])
+            kind = NoSnapshot if answer.get("no_snapshot") else OperatorError
+            raise kind(*answer["error"], code=answer.get("code", ""))
         return answer
 
     def verify(self, path: Path, *, other_ensemble: bool = False) -> int:

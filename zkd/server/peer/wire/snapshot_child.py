@@ -264,7 +264,9 @@ def main(argument: str) -> int:
         error = _attempt(job, control)
         if error is not None:
             damaged = job.send and isinstance(error, TreeDamaged)
-            control.send(error=error.fields(), damaged=damaged)
+            # After an upgrade, a running peer of an earlier release reads this message.
+            texts = [error.what, error.where, error.mend]
+            control.send(error=texts, code=error.code, damaged=damaged)
     except SupervisorGone:
         return 1
     return 0 if error is None else 1

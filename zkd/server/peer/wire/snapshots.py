@@ -299,8 +299,9 @@ class SnapshotChild:
         line, _, self._buffer = self._buffer.partition(b"\n")
         message: dict[str, Any] = json.loads(line)
         if "error" in message:
-            error = OperatorError(**message["error"])
-            raise RowDamaged(error.what, error.where, error.mend) if message["damaged"] else error
+            if message["damaged"]:
+                raise RowDamaged(*message["error"])
+            raise OperatorError(*message["error"], code=message.get("code", ""))
         return message
 
     async def take(self, size: int) -> bytes:
