@@ -154,7 +154,7 @@ class ExposedFiles:
         ]:
             self._log.warning(
                 "files.exposed", path=str(exposure.path), what=exposure.what, mend=exposure.command,
-                next_start="possible" if exposure.starts else "refused",
+                next_start="possible" if exposure.starts else "refused", code=exposure.code,
             )  # fmt: skip
         if self._known and not current:
             self._log.info("files.private")

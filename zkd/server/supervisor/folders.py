@@ -121,7 +121,9 @@ class SocketFolder:
         except OperatorError as refusal:
             if refusal.what != self._refusal:
                 self._refusal = refusal.what
-                self._log.error("runtime_dir.lost", folder=str(before), reason=refusal.what)
+                self._log.error(
+                    "runtime_dir.lost", folder=str(before), reason=refusal.what, code=refusal.code
+                )
             return False
         self._refusal = ""
         self._write_holder()

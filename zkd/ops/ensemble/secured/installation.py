@@ -216,7 +216,8 @@ def _finish(
     while not (own := asked(line)).status.usable:
         if process is not None and process.poll() is not None:
             log = member.data_dir / LOG_NAME
-            last = " ".join(read_text(log).splitlines()[-_ERROR_LINES:])
+            tail = "\n".join(["", *read_text(log).splitlines()[-_ERROR_LINES:]])
+            last = " ".join(tail.rpartition("\nzkd: ")[2].split())
             raise OperatorError(f"the server exited: {last}", str(log))
         if own.waits:
             with ThreadPoolExecutor() as threads:
@@ -294,7 +295,7 @@ def set_first_acls(client: Client, users: Iterable[str]) -> Iterator[str]:
 
 LOG_NAME: Final = "zkd.log"
 _ERROR_LINES: Final = 5
-"""The lines of an error at the end of a log: what, where, remedy, code and manual page."""
+"""The most lines of an error at the end of a log: what, where, remedy, code and manual page."""
 
 
 def has_systemd() -> bool:
