@@ -292,6 +292,20 @@ def test_only_a_signed_in_superuser_acts_in_a_role_that_has_no_members():
         assert caller.acts_as(gate.Role.ADMIN) is bool(signed)
 
 
+@pytest.mark.parametrize(
+    ("settings", "key"),
+    [
+        (SASL, "sessionRequireClientSASLAuth"),
+        (enforced("sasl"), "enforce.auth.schemes"),
+        (CERTIFICATE, "ssl.clientAuth"),
+        ({"admin.reading.auth": "true"}, "admin.reading.auth"),
+        ({"admin.weak.schemes": "digest"}, "admin.weak.schemes"),
+    ],
+)
+def test_the_key_that_distrusts_a_digest(settings, key):
+    assert gate.distrusting_key(load(None, settings), {"digest"}) == key
+
+
 def test_the_hint_for_a_weak_login_counts_the_entries_for_the_path():
     caller = Requester(load(None, SASL), grants, lambda: None, (("zone", "z"),), by_path=True)
     acl = acls.encode([(1, "world", "anyone"), (2, "zone", "/a")])
