@@ -570,6 +570,19 @@ def test_replies_wait_for_a_lease_and_for_the_socket(front, monkeypatch):
     assert (client.state, client.xids()) == (states.OPEN, [1, 2])
 
 
+def test_a_read_waits_for_another_front_end_and_then_for_its_socket(begin):
+    front = begin(frontends="2")
+    client, writer = front.client(), front.client()
+    writer.batch(SET)
+    front.frontend.child.board.view[1] = 1
+    client.batch(CACHED)
+    client.protocol.pause_writing()
+    front.peer.work(at_peer(front))
+    assert (client.state, client.replies()) == (states.HELD, [])
+    client.drain()
+    assert [reply[:2] for reply in client.replies()] == [(1, 1)]
+
+
 def test_a_connection_stays_held_until_its_long_read_ends(begin, monkeypatch):
     front = begin(frontends="2")
     client, writer, board = front.client(), front.client(), front.frontend.child.board.view
