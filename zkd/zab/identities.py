@@ -192,9 +192,14 @@ class Abstention:
         if is_direct:
             self._lapses_at_ms = now_ms + self._lapse_ms
 
+    @property
+    def is_lasting(self) -> bool:
+        """Whether the others have certainly gone on in an epoch below this server's."""
+        return self._sign.persists
+
     def holds(self, now_ms: int) -> bool:
         """Whether this server must not vote now."""
-        return self._sign.persists or now_ms < self._lapses_at_ms
+        return self.is_lasting or now_ms < self._lapses_at_ms
 
     def end(self) -> None:
         """Let this server vote again, because it has begun to serve."""

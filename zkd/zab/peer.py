@@ -432,7 +432,8 @@ class QuorumPeer:
             if isinstance(output, Notify):
                 identity = state.identity
                 calls = identity is not None and state.settings.heartbeat_timeout_ms > 0
-                mark = state.marks.get(output.to_sid, 0)
+                # The marks of a history that the others have left must not hinder their elections.
+                mark = 0 if state.abstention.is_lasting else state.marks.get(output.to_sid, 0)
                 own = dataclasses.replace(
                     output.notification, identity=identity, roll_call=calls, mark=mark
                 )

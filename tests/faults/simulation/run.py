@@ -561,6 +561,7 @@ class Life:
             leader.start()
             if group.run(HEAL_MS, self._settled):
                 return True
+            self.volumes.empty_observers_that_are_ahead()  # the new epoch may be a repeated one
         if group.run(HEAL_MS + self._until_retirement_ms(), self._settled):
             return True
         if not self.volumes.rollback_has_cost_the_quorum():

@@ -230,10 +230,15 @@ def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> N
     assert run(41530).failure is None
 
 
-@pytest.mark.parametrize("seed", [101434, 102694])
-def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed: int) -> None:
+def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing() -> None:
+    """It withheld its vote, and its mark made the restarted leader wait for that vote."""
+    assert run(138313).failure is None
+
+
+@pytest.mark.parametrize(("seed", "emptied"), [(101434, 2), (102694, 2), (137241, 1)])
+def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied):
     result = run(seed)
-    assert (result.failure, result.counts["emptied observers"]) == (None, 2)
+    assert (result.failure, result.counts["emptied observers"]) == (None, emptied)
 
 
 def test_committed_data_is_put_aside_although_two_leaders_have_used_the_last_epoch() -> None:
