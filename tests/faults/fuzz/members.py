@@ -157,7 +157,7 @@ def answer(data: bytes) -> None:
 
     for one in ask("authors").answers.values():
         list(map(Caller.of, one["callers"]))
-    authors.why_unknown(SESSION, 1, ask("authors")).encode()
+    authors.why_unknown(SESSION, 1, ask("authors")).text.encode()
     authors.callers_of(ask("callers"))
     authors.ranges_of(ask("callers"))
     for _, event in views.timeline(ask, 0, None).events:

@@ -29,7 +29,7 @@ from zkd.cli.doctor import doctor
 from zkd.cli.leader import leader as leader_command
 from zkd.ops.client.server_status import inquire
 from zkd.storage.treefile.reader import open_tree
-from zkd.telemetry.status.answers import OLD_READS
+from zkd.telemetry.status.reasons import KEPT
 
 PATIENT = {"election.wait": "25s"}
 """A busy machine may take longer than the default."""
@@ -527,7 +527,7 @@ def test_an_observer_reads_on_no_longer_than_it_may():
         for line in lines.values():
             line.cut()
         read_until(reader, lambda: not mode(port))
-        assert f"{OLD_READS}1\n" in four_letters(port, "srvr")
+        assert f"{KEPT}1\n" in four_letters(port, "srvr")
         with pytest.raises(Closed):
             read_until(reader, lambda: False)
         with pytest.raises(ConnectionError):

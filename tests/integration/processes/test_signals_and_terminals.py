@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire, words
+from tests.harness.errors import assert_fails
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -103,10 +104,9 @@ def test_output_into_a_full_disk_is_one_clear_error(words: list[str]) -> None:
         done = subprocess.run(
             [sys.executable, "-m", "zkd", *words], stdout=full, stderr=subprocess.PIPE, text=True
         )
-    assert done.returncode == 2
-    assert done.stderr == (
-        "zkd: the disk is full\n  where: standard output\n  to fix it: free some space\n"
-    )
+    assert_fails((done.returncode, done.stderr), "disk_full", "standard output")
+    labels = [line.partition(":")[0] for line in done.stderr.splitlines()]
+    assert labels == ["zkd", "  where", "  to fix it", "  code"]
 
 
 def test_it_outlives_its_terminal(tmp_path: Path) -> None:

@@ -285,7 +285,7 @@ def test_a_transaction_that_says_reconfiguration_and_has_none_is_a_fault() -> No
     for bad in (good[:40], good.replace(b"server.1", b"serves.1")):
         with raises(PeerFault, "200000001") as raised:
             last_configuration([(z("2:1"), bad)])
-        assert raised.value.__cause__ is not None
+        assert "version" not in str(raised.value)
     with raises(PeerFault, "version"):
         last_configuration([(z("2:2"), good)])
 
