@@ -282,10 +282,9 @@ def test_a_transaction_that_says_reconfiguration_and_has_none_is_a_fault() -> No
         membership(3), version=z("2:1")
     )
     assert last_configuration([(z("2:1"), b"x" * 40)]) is None
-    for bad in (good[:40], good.replace(b"server.1", b"serves.1")):
-        with raises(PeerFault, "200000001") as raised:
+    for bad, fact in ((good[:40], 36), (good.replace(b"server.1", b"serves.1"), "serves.1")):
+        with raises(PeerFault, "200000001", fact):
             last_configuration([(z("2:1"), bad)])
-        assert "version" not in str(raised.value)
     with raises(PeerFault, "version"):
         last_configuration([(z("2:2"), good)])
 
