@@ -114,7 +114,7 @@ def test_an_observer_is_the_only_witness_of_old_disks(tmp_path):
         for _ in range(5):  # the observer dials only every two seconds
             copy_data(tmp_path / "copy", two.data_dir)
             ensemble.start(2)
-            says(two, "empty_member", "server 1")
+            says(two, "rolled_back", "server 1")
             two.stop()
 
 
