@@ -380,6 +380,12 @@ def test_the_writes_of_clickhouse_get_its_replies(begin):
         assert client.codes() == [(client.xid, Err.SYSTEM_ERROR)]
 
 
+def test_an_ordinary_multi_keeps_its_reply_beside_clickhouse(begin):
+    client = begin(largeRequestThreshold="1", **{"clickhouse.extensions": "true"}).client()
+    end_with(client, (Op.MULTI, wire.multi([SET])), 0, [Err.BAD_VERSION])
+    assert client.codes() == [(1, 0)]
+
+
 @pytest.mark.parametrize("extensions", ["true", "false"])
 def test_a_request_that_only_looks_like_an_extended_multi(begin, extensions):
     front = begin(largeRequestThreshold="1", **{"clickhouse.extensions": extensions})

@@ -670,6 +670,14 @@ def test_requests_beyond_a_rate_wait_in_a_backlog(begin, clock, monkeypatch):
     assert (serve(9), connection.backlog) == ((False, []), None)
 
 
+def test_a_ping_behind_the_first_delayed_request_is_answered(begin, clock, monkeypatch):
+    front = begin(**{"tenant.t.paths": "/t"})
+    client = front.client()
+    monkeypatch.setattr(front.frontend.tenants, "admits", lambda asking, frame: False)
+    client.feed(frames(CACHED, PING))
+    assert client.xids() == [wire.PING_XID]
+
+
 def test_the_end_of_a_backlog_precedes_the_bytes_that_were_held(front):
     client, data = front.client(), frames(CACHED)
     connection, requests = client.connection, front.frontend.pipeline
