@@ -39,8 +39,8 @@ def moved(client: wire.Client, port: int, source: str) -> wire.Client:
 
 
 def shown(server: object, *options: str) -> dict[str, Author | str]:
-    """By path: the author that `zkd history` prints, or why there is none: the reason's code
-    and the servers that it names, such as "no_answer 2"."""
+    """Return the author that `zkd history` prints for each path. For an unknown author, return the
+    reason's code and the servers that the reason names, such as "no_answer 2"."""
     arguments = ["/", str(server), "-R", "--op", "create", "--json", *options]
     done = CliRunner().invoke(history, arguments, catch_exceptions=False)
     return {

@@ -81,12 +81,13 @@ def read(path: Path) -> Scenario:
     return scenario
 
 
-def has_same_facts(said: str, told: str) -> bool:
+def has_same_facts(expected: str, actual: str) -> bool:
     """Whether two lines close the same connection with the same facts in their reasons: numbers,
-    and the names of packets, phases and keys. `said` may end with `...` to allow further facts."""
-    (action, _, reason), (other, _, other_reason) = said.partition(": "), told.partition(": ")
+    and the names of packets, phases and keys. A final `...` in `expected` allows further facts."""
+    action, _, reason = expected.partition(": ")
+    other, _, other_reason = actual.partition(": ")
     wanted, found = (set(re.findall(r"\w*[A-Z0-9]\w*", text)) for text in (reason, other_reason))
-    is_same = wanted <= found if said.endswith("...") else wanted == found
+    is_same = wanted <= found if expected.endswith("...") else wanted == found
     return action.startswith("closes ") and action == other and bool(wanted) and is_same
 
 
@@ -257,19 +258,19 @@ class Player:
             raise Unreadable(f"server {sid} is played by the file, or down")
         return server
 
-    def _expect(self, server: Server, said: str) -> None:
-        told = server.told[0] if server.told else "nothing"
-        begins = said.endswith("...") and told.startswith(said[:-3].rstrip())
-        if told != said and not begins and not has_same_facts(said, told):
-            raise Differs(f"what {server.sid} does: {told}")
+    def _expect(self, server: Server, expected: str) -> None:
+        actual = server.told[0] if server.told else "nothing"
+        begins = expected.endswith("...") and actual.startswith(expected[:-3].rstrip())
+        if actual != expected and not begins and not has_same_facts(expected, actual):
+            raise Differs(f"what {server.sid} does: {actual}")
         server.told.popleft()
-        self._follow_up(server, told)
+        self._follow_up(server, actual)
 
-    def _follow_up(self, server: Server, told: str) -> None:
+    def _follow_up(self, server: Server, actual: str) -> None:
         """What the driver does about it."""
         stage = self.stage
-        if told.startswith("closes "):
-            other = int(told.split()[1].rstrip(":"))
+        if actual.startswith("closes "):
+            other = int(actual.split()[1].rstrip(":"))
             stage_conn = stage.conn(server.sid, other)
             del stage.conns[stage_conn]
             server.outbox.pop(other, None)

@@ -134,7 +134,7 @@ def test_every_fault_of_the_core_has_a_file() -> None:
 
 
 @pytest.mark.parametrize(
-    ("told", "is_same"),
+    ("actual", "is_same"),
     [
         ("closes 3: having accepted 9, it refuses the epoch 2", True),
         ("closes 3: epoch 2 is below the accepted epoch 8", False),
@@ -142,5 +142,5 @@ def test_every_fault_of_the_core_has_a_file() -> None:
         ("closes 3: PING in epoch 2 instead of 9", False),
     ],
 )
-def test_a_reason_may_be_reworded_but_keeps_its_facts(told: str, is_same: bool) -> None:
-    assert has_same_facts("closes 3: epoch 2 is below the accepted epoch 9", told) == is_same
+def test_a_reason_may_be_reworded_but_keeps_its_facts(actual: str, is_same: bool) -> None:
+    assert has_same_facts("closes 3: epoch 2 is below the accepted epoch 9", actual) == is_same
