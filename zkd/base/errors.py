@@ -1,4 +1,4 @@
-"""Errors that are shown to the operator.
+"""Errors and reasons that are shown to the operator.
 
 A problem with the configuration, the disk or permissions stops the operation, and the message says
 what happened, where, and what to do. Errors of a client's request or of another server are defined
@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 NO_SPACE_MEND = "delete znodes with `zkd shell deleteall PATH`, or add disk space"
 """The remedy for a tree that has filled its volume."""
@@ -67,6 +67,23 @@ class OperatorError(Exception):
     def __str__(self) -> str:
         text = f"{self.where}: {self.what}" if self.where else self.what
         return f"{text}\n  to fix it: {self.mend}" if self.mend else text
+
+
+class Reason(NamedTuple):
+    """A sentence for the operator, with a code for programs. Empty if nothing is wrong.
+
+    A server gives a reason when it refuses clients or writes, or needs an operator. A command gives
+    a reason when it refuses, waits or warns. The rules for `OperatorError.code` apply to the code.
+    """
+
+    code: str = ""
+    text: str = ""
+
+    def __str__(self) -> str:
+        return self.text
+
+
+NO_REASON: Final = Reason()
 
 
 def system_code(error: OSError) -> str:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.escape import printable
 from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 from zkd.cli import options, terminal
@@ -22,7 +22,6 @@ from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.local.authors import with_authors
 from zkd.ops.reasons import reason_fields
-from zkd.telemetry.status.reasons import Reason
 
 _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")

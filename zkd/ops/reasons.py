@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from zkd.telemetry.status.reasons import Reason
+from zkd.base.errors import Reason
 
 
 def one_line(reasons: Iterable[Reason]) -> str:

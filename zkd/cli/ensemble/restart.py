@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.escape import printable
 from zkd.cli import options, terminal
 from zkd.ops.client.target import Target
@@ -16,7 +16,6 @@ from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.rolling import BY_SSH, COMMAND_TIMEOUT_S, WAIT_S, NotBack, Rolling
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.reasons import one_line, reason_lists
-from zkd.telemetry.status.reasons import Reason
 
 
 def _numbers(_: click.Context, option: click.Parameter, value: str | None) -> set[int]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from zkd.base.errors import Reason
 from zkd.base.jute import txn
 from zkd.base.jute.changes import TxnChange, changes
 from zkd.base.jute.codec import int_
@@ -13,7 +14,6 @@ from zkd.base.jute.names import ZNODE_WRITES
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import Caller, Callers
 from zkd.ops.archive.segment import Segment
-from zkd.telemetry.status.reasons import Reason
 from zkd.tree.paths import ROOT, is_below
 
 PAUSE_MS: Final = 10_000

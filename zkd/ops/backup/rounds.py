@@ -13,7 +13,7 @@ from typing import Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config
 from zkd.config.kinds import MINUTE
 from zkd.ops.backup import status
@@ -22,7 +22,6 @@ from zkd.ops.backup.job import BackupJob
 from zkd.ops.backup.sending import Round, Sender
 from zkd.ops.backup.state import BackupState, Locked, name_for
 from zkd.storage import database
-from zkd.telemetry.status.reasons import Reason
 
 RETRY_MAX_S: Final = 30.0
 """The longest pause of --follow after a round that failed."""

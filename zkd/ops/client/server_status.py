@@ -17,21 +17,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from zkd.base.errors import NO_REASON, Reason
 from zkd.base.system import network
 from zkd.ops.client.addresses import address_of, split
 from zkd.ops.client.tls import Tls, WrongHost
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
-from zkd.telemetry.status.reasons import (
-    NO_REASON,
-    PROBLEM,
-    REASON,
-    WRITES_WAIT,
-    Reason,
-    kept_in,
-    reasons_in,
-)
+from zkd.telemetry.status.reasons import PROBLEM, REASON, WRITES_WAIT, kept_in, reasons_in
 
 if TYPE_CHECKING:
     from zkd.ops.client.session import Client

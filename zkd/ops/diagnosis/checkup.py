@@ -9,7 +9,7 @@ from dataclasses import fields, replace
 from typing import Any, Final
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config, exposures
 from zkd.config.exposures import Exposure, open_secrets
 from zkd.ops.client.server_status import ServerStatus, inquire
@@ -22,7 +22,6 @@ from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import named_files
 from zkd.plugins.loader import required_auth
 from zkd.telemetry.status.problems import CRITICAL, Problem, problems
-from zkd.telemetry.status.reasons import Reason
 
 LOOK_AGAIN_S: Final = 0.2
 _FAULTS: Final = frozenset(

@@ -15,7 +15,7 @@ from typing import Any, Final
 from zmq import ZMQError
 
 from zkd.base.bus.queries import Statistics
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.ops.client.server_status import inquire
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import answers_at
@@ -25,7 +25,6 @@ from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent, latest_events
 from zkd.telemetry.status.problems import Symptoms
-from zkd.telemetry.status.reasons import Reason
 from zkd.telemetry.status.top import TopLists, top_lists
 
 ANSWER_S: Final = 1.0

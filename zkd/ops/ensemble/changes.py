@@ -12,13 +12,12 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
 
 from zkd.base.addresses import WILDCARDS
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.config import dynamic_files, properties
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import OBSERVER, PARTICIPANT, Endpoint, Membership, ServerLine, parse_server
 from zkd.ops.client.addresses import ANY_HOST
 from zkd.ops.ensemble.strength import strength_of
-from zkd.telemetry.status.reasons import Reason
 from zkd.zab.quorum import verifier_of
 
 _PORT_AS_ROLE = re.compile(r":\d+:\d+(:)\d+$")

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from zkd.base.errors import Reason
 from zkd.base.system import network
 from zkd.base.units import plural
 from zkd.config.servers import PeerAddress, ServerLine
@@ -17,7 +18,6 @@ from zkd.ops.client.access import Access
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_alone
 from zkd.ops.reasons import reason_lists
-from zkd.telemetry.status.reasons import Reason
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
 

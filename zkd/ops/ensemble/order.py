@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from zkd.base.errors import Reason
 from zkd.base.units import plural
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import needed
-from zkd.telemetry.status.reasons import Reason
 
 
 def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:

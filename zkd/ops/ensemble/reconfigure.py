@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.jute.protocol import Err
 from zkd.base.system.files import make_durable
 from zkd.config import properties
@@ -28,7 +28,6 @@ from zkd.ops.ensemble.order import hindrances
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import CONFIG_NODE, membership_at, survey
 from zkd.ops.reasons import reason_lists
-from zkd.telemetry.status.reasons import Reason
 
 Make = Callable[[Membership, int | None], MembershipChange]
 """A function that computes a change from the present membership and the members' client port

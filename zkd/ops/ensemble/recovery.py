@@ -11,7 +11,7 @@ from typing import Any
 
 import apsw
 
-from zkd.base.errors import OperatorError, os_errors_as
+from zkd.base.errors import OperatorError, Reason, os_errors_as
 from zkd.base.jute.txn import TxnHeader
 from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config, dynamic_files, properties, remembered, wildcards
@@ -29,7 +29,6 @@ from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.snapshots.separation import recovered
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import LogReader
-from zkd.telemetry.status.reasons import Reason
 from zkd.zab.quorum import verifier_of
 from zkd.zab.zxid import epoch_of
 

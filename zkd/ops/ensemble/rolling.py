@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from ssl import SSLEOFError
 from typing import Any, Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.system import shell
 from zkd.ops.client.access import Access
 from zkd.ops.client.addresses import address_of
@@ -24,7 +24,6 @@ from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
 from zkd.ops.local.listeners import local_addresses
 from zkd.ops.reasons import one_line
-from zkd.telemetry.status.reasons import Reason
 
 HERE = "systemctl restart zkd"
 SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config
 from zkd.ops.archive.callers import Caller, Callers, read_journal, read_reached
 from zkd.ops.archive.changes import HistoryEntry
@@ -20,7 +20,6 @@ from zkd.ops.local.members import Replies, Silence
 from zkd.ops.local.processes import folder_of_server, may_be_member, recent_callers
 from zkd.storage.files import HISTORY_NAME
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.telemetry.status.reasons import Reason
 
 CALLERS: Final = "callers"
 AUTHORS: Final = "authors"

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.jute.codec import int_at
 from zkd.base.omitted import is_omitted
 from zkd.config import Config
@@ -51,7 +51,6 @@ from zkd.storage.snapshots.difference import Difference, Leaves
 from zkd.storage.treefile.named import NamedRow, node_at
 from zkd.storage.treefile.reader import RowSource
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.telemetry.status.reasons import Reason
 from zkd.tree import ephemeral, rewrite
 from zkd.tree.paths import ROOT, parent_and_name
 from zkd.tree.settings import TreeSettings

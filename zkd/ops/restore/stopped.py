@@ -16,7 +16,7 @@ from typing import Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, Reason
 from zkd.base.system.files import replace_bytes
 from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config
@@ -54,7 +54,6 @@ from zkd.storage.snapshots.undo import Undone, undo
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
-from zkd.telemetry.status.reasons import Reason
 from zkd.tree.paths import ROOT
 from zkd.zab.progress import DiskMarks, owner_of
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.bus import messages
 from zkd.base.bus.polling import PollingReceiver
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
+from zkd.base.errors import Reason
 from zkd.base.system.cgroup import has_spare_core
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
 from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.standalone import SERVING, Standalone
-from zkd.telemetry.status.reasons import Reason
 
 if TYPE_CHECKING:
     from zkd.server.child import Child

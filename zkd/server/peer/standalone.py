@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, are_large, frames_of
+from zkd.base.errors import NO_REASON, Reason
 from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
@@ -25,7 +26,7 @@ from zkd.storage import identity
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
-from zkd.telemetry.status.reasons import DISK_FULL, NO_REASON, Reason
+from zkd.telemetry.status.reasons import DISK_FULL
 from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:

@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NotRequired, Self, TypedDict
 
-from zkd.telemetry.status.reasons import STALE, Reason, received
+from zkd.base.errors import Reason
+from zkd.telemetry.status.reasons import STALE, received
 
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""

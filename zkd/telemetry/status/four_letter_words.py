@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.addresses import java_form
+from zkd.base.errors import NO_REASON, Reason
 from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
 from zkd.base.units import hexadecimal
@@ -38,16 +39,7 @@ from zkd.telemetry.status.answers import (
     SessionExpiry,
 )
 from zkd.telemetry.status.environment import environment, full_version
-from zkd.telemetry.status.reasons import (
-    KEPT,
-    NO_LEADER,
-    NO_REASON,
-    PROBLEM,
-    REASON,
-    WRITES_WAIT,
-    Reason,
-    as_lines,
-)
+from zkd.telemetry.status.reasons import KEPT, NO_LEADER, PROBLEM, REASON, WRITES_WAIT, as_lines
 
 if TYPE_CHECKING:
     from zkd.base.bus.queries import Part

@@ -12,11 +12,12 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration, size
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.health import LAG_MAX
-from zkd.telemetry.status.reasons import NO_REASON, STALE, Reason
+from zkd.telemetry.status.reasons import STALE
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.answers import Gathered

@@ -7,7 +7,9 @@ label, and the code in the next line. docs/admin.md lists the codes.
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
+
+from zkd.base.errors import Reason
 
 REASON: Final = "Reason: "
 """The label of the reason why the server serves no clients."""
@@ -19,18 +21,6 @@ CODE: Final = "Code: "
 KEPT: Final = "Clients that still read: "
 """The label of the number of clients that a server without a leader still answers."""
 
-
-class Reason(NamedTuple):
-    """Why a server refuses clients or writes, or needs an operator. Empty if nothing is wrong."""
-
-    code: str = ""
-    text: str = ""
-
-    def __str__(self) -> str:
-        return self.text
-
-
-NO_REASON: Final = Reason()
 NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")
 DISK_FULL: Final = Reason("disk_full", "the disk is full")
 STALE: Final = Reason("data_too_old", "its data is older than observer.maxStaleness")

@@ -6,6 +6,7 @@ import pytest
 from rich.cells import cell_len
 
 from zkd import config as configuration
+from zkd.base.errors import Reason
 from zkd.cli.top import screen
 from zkd.ops.diagnosis.figures import figures_of
 from zkd.ops.diagnosis.readings import Reading
@@ -13,7 +14,6 @@ from zkd.telemetry.metrics.instruments import Histogram
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.metrics.top_keys import TopKeys
 from zkd.telemetry.status.problems import Symptoms
-from zkd.telemetry.status.reasons import Reason
 from zkd.telemetry.status.top import top_lists
 
 WRITES = "zkd_write_latency_seconds"

@@ -11,13 +11,14 @@ from tests.harness.errors import (
     assert_reasons,
     raises,
 )
+from zkd.base.errors import NO_REASON, Reason
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.ensemble import changes, reconfigure
 from zkd.ops.ensemble.changes import Grouping, MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
 from zkd.ops.ensemble.member import MemberInfo
-from zkd.telemetry.status.reasons import NO_LEADER, NO_REASON, Reason
+from zkd.telemetry.status.reasons import NO_LEADER
 
 THREE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in (1, 2, 3)))
 FIVE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in range(1, 6)))

@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 import yaml
 
+from zkd.base.errors import Reason
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status import problems as rules
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import Symptoms, problems
-from zkd.telemetry.status.reasons import DISK_FULL, STALE, Reason
+from zkd.telemetry.status.reasons import DISK_FULL, STALE
 
 ROOT = Path(__file__).parents[4]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}

@@ -3,17 +3,10 @@
 import pytest
 
 from zkd import config
+from zkd.base.errors import Reason
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.four_letter_words import render
-from zkd.telemetry.status.reasons import (
-    PROBLEM,
-    REASON,
-    WRITES_WAIT,
-    Reason,
-    as_lines,
-    kept_in,
-    reasons_in,
-)
+from zkd.telemetry.status.reasons import PROBLEM, REASON, WRITES_WAIT, as_lines, kept_in, reasons_in
 
 KEPT_1_1 = "; new connections are refused; clients that still read: 12"
 

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import NO_REASON, Reason
 from zkd.storage import identity
-from zkd.telemetry.status.reasons import NO_REASON, Reason
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.state import DISK_STALLED

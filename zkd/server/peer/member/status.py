@@ -11,6 +11,7 @@ from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.queries import MoveLeader, Query, Reply, Reset, Statistics, reply
+from zkd.base.errors import NO_REASON, Reason
 from zkd.base.jute.quorum import Kind
 from zkd.config.derived import staleness_s
 from zkd.server.child import Child
@@ -22,7 +23,7 @@ from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.service import ClientService
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
-from zkd.telemetry.status.reasons import DISK_FULL, NO_REASON, STALE, Reason
+from zkd.telemetry.status.reasons import DISK_FULL, STALE
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.learner_handler import FORWARDING, relayed
