@@ -145,12 +145,14 @@ def _survey(items: Sequence[pytest.Item], modules: set[str]) -> tuple:
 
 
 def _try(function: FunctionType, code: CodeType, items: list, seconds: dict[str, float]) -> str:
-    """Return the first test that fails with the mutant, or takes far longer than without it."""
+    """Return the first test that fails with the mutant, or takes far more CPU time than without it.
+    A test that hangs uses no CPU time. Its limit on the clock grows with the machine's load."""
 
     def before(item: pytest.Item) -> None:
         limit = 0.5 + 3 * seconds[item.nodeid]
+        slowdown = max(1, os.getloadavg()[0] / len(os.sched_getaffinity(0)))
         signal.setitimer(signal.ITIMER_PROF, limit, limit)
-        signal.setitimer(signal.ITIMER_REAL, 20 * limit, limit)
+        signal.setitimer(signal.ITIMER_REAL, 20 * limit * slowdown, limit)
         hard = resource.getrlimit(resource.RLIMIT_CPU)[1]
         resource.setrlimit(resource.RLIMIT_CPU, (int(time.process_time() + 2 * limit + 2), hard))
 
@@ -191,12 +193,13 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
 
     def wait() -> None:
         pid, _, usage = os.wait4(-1, 0)
-        mutant, folder = running.pop(pid)
+        mutant, function, folder = running.pop(pid)
         killer = _finish(pid, folder)
         killer = "crash" if killer is None else killer
-        if killer not in trusted and _in_fork(lambda: _first_failure([items[killer]], id)) != "":
-            pytest.exit(f"{killer} fails without a mutant when it runs alone", 2)
-        trusted.add(killer)
+        if killer not in trusted:
+            if _in_fork(partial(_try, function, function.__code__, [items[killer]], seconds)) != "":
+                pytest.exit(f"{killer} fails or times out without a mutant when it runs alone", 2)
+            trusted.add(killer)
         kills[mutant.module, mutant.function][killer] += 1
         record(mutant, killer, usage.ru_utime + usage.ru_stime)
 
@@ -214,12 +217,12 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
             function = functions[path, mutant.function, mutant.first_line]
             code = _compiled(mutant, function.__code__)
             pid, folder = _fork(partial(_try, function, code, order, seconds))
-            running[pid] = mutant, folder
+            running[pid] = mutant, function, folder
             if len(running) >= jobs:
                 wait()
         while running:
             wait()
     finally:
-        for pid, (_, folder) in running.items():
+        for pid, (*_, folder) in running.items():
             _finish(pid, folder)
     return True
