@@ -29,6 +29,7 @@ from zkd.storage import database
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import LOG_NAME, TREES, DirectoryLock, DiskReserve, find_log, tree_path
 from zkd.storage.repair.recovery import (
+    GivenUp,
     Opened,
     Progress,
     explained,
@@ -42,6 +43,7 @@ from zkd.storage.space.steward import Steward
 from zkd.storage.space.survey import Archive
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
+from zkd.storage.treefile.migration import Migration
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID, count_between, mean_row_bytes
@@ -88,6 +90,11 @@ class Engine:
         """The zxid above which the purge keeps the log, because learners still need that part."""
         self.owns_next_tree = False
         """Whether the peer has handed over a new tree-N.db that is not yet installed or removed."""
+        self.created = False
+        self.notes: list[str] = []
+        self.given_up: GivenUp | None = None
+        self.migration: Migration | None = None
+        """These four are as in `Opened`, but include a first attempt that met a full disk."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -149,8 +156,9 @@ class Engine:
         """Open the files. On a full disk, delete the file that reserves space, and retry once."""
         try:
             self._open(progress)
-        except DiskFull:
-            if not self.reserve.path.exists():
+        except (DiskFull, apsw.Error, OSError) as e:
+            is_full = isinstance(e, DiskFull) or database.is_full(e)
+            if not is_full or not self.reserve.path.exists():
                 raise
             self.reserve.release()
             self._open(progress)
@@ -176,11 +184,11 @@ class Engine:
                 database.revalidate_wal(path)
         opened = open_files(self.data_dir, self.log_dir, settings, self._migrating, progress)
         self.log, self.tree, self.mark = opened.log, opened.tree, opened.mark
-        self.created = opened.created
+        self.created |= opened.created
         self.must_synchronize = opened.must_synchronize
-        self.notes = opened.notes
-        self.given_up = opened.given_up
-        self.migration = opened.migration
+        self.notes = list(dict.fromkeys(self.notes + opened.notes))
+        self.given_up = self.given_up or opened.given_up
+        self.migration = self.migration or opened.migration
         self.durable = self.log.end
         self.committed = opened.committed
         self.keeper = LogKeeper(self.log, settings)

@@ -290,6 +290,23 @@ def test_a_start_on_a_full_disk_tries_once_more_without_the_reserve(server, monk
     assert len(failures) == 2, "without a reserve, there is no second attempt"
 
 
+def test_a_full_disk_during_the_replay_releases_the_reserve_too(server, monkeypatch):
+    """What only the first attempt has seen or done is still reported."""
+    with monkeypatch.context() as patch, armed("recovery.replayed=enospc"):
+        patch.setattr(formats, "TREE", 1)
+        server.logs.mkdir(), (server.logs / "reserve").touch()
+        assert server.open().created
+    server.write(3), server.engine.log.db.execute("DELETE FROM txn WHERE zxid = 3")
+    monkeypatch.setattr(os, "posix_fallocate", failing(errno.ENOSPC))
+    with armed("recovery.replayed=enospc"):
+        engine = server.open(begin=False, accept_log_end=True)
+    assert (engine.replayed, engine.full, engine.created) == (2, True, False)
+    assert (engine.given_up.promised, len(engine.notes), engine.migration.old_format) == (3, 1, 1)
+    engine.reserve.path.touch()
+    with armed("recovery.replayed=eio"):
+        assert refusal(server) == (server.logs, "cannot_open")
+
+
 def test_a_start_stores_the_settings_the_configuration_and_a_digest_durably(server, monkeypatch):
     engine = server.open()
     engine.tree.set_digest(0)
