@@ -71,6 +71,7 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.storage.txnlog.mark import Mark, marked_committed, read_mark
 from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES, EffectsOf
+from zkd.tree.effects import DIGEST, Effect
 from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
@@ -495,7 +496,7 @@ class RestoreJob:
         OperatorError if the log does not continue the snapshot. Writes nothing."""
         with explained(path := self._log_to_keep(), MEND_LOG), closing(LogReader(path)) as log:
             upto = self._committed(log)
-            if not self._compare(log) and upto == self.reader.zxid:
+            if not self._compare(log) and _digest_at(log, upto) is None:
                 self._trial_replay(log)
         return upto
 
@@ -552,6 +553,12 @@ class RestoreJob:
         if state.digest_mismatches:
             raise _unidentified(log)
 
+    def _as_logged(self, reader: TreeReader) -> Callable[[bytes], list[Effect]]:
+        """Like `effects_of`, but the tree file gets the log's digest even if its znodes have
+        another one. The check of that file then shows whether the snapshot matches the log."""
+        apply = self.effects_of(reader)
+        return lambda body: [effect for effect in apply(body) if effect[0] != DIGEST]
+
     def _replay(self, log: LogWriter, number: int, upto: int) -> int:
         """Write the snapshot as tree-`number`.db, replay the log into it up to `upto`, check it,
         and make the log refer to it. Returns the number of replayed transactions."""
@@ -563,7 +570,7 @@ class RestoreJob:
             total = log.count(tree.zxid)
             # Replay the intact rows. The next start reports the damage.
             with suppress(LogCorrupt, apsw.CorruptError):
-                replay(now, self.effects_of, self.settings, partial(self.progress, "log"), upto)
+                replay(now, self._as_logged, self.settings, partial(self.progress, "log"), upto)
             tree.flush()
             replayed = total - log.count(tree.zxid)
             self.node_count = tree.node_count
