@@ -484,6 +484,12 @@ def test_an_undo_keeps_a_members_promise_and_overwrites_nothing(server, accepted
     assert names(moved[2]) == ({"snapshot.0", "snapshot.2"} if common else {"snapshot.0"})
 
 
+def test_an_undo_does_not_commit_a_members_proposals_even_without_its_settings(server):
+    server.write("12", "1", member=1).put_aside(OLD)
+    assert server.undo() == Undone(server.logs / OLD, 2, None, (), None)
+    assert server.sessions_after("1") == {SESSION: 4000}
+
+
 def test_a_damaged_log_comes_back_with_the_next_starts_refusal(server):
     server.write("1", None, epochs=(3, 3)), touch(server.logs, f"{OLD}/{LOG_NAME}")
     damage(server.logs / OLD / LOG_NAME, "bytes")

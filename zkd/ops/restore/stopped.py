@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -31,7 +31,6 @@ from zkd.ops.restore.live import Plan, Preview, Request, first_plan, present_tre
 from zkd.ops.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.ops.snapshots.reading import native_file
 from zkd.storage import identity
-from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
 from zkd.storage.files import END_SESSIONS_NAME, PENDING_RESTORES, PROGRESS_NAME, find_log
 from zkd.storage.repair.aside import Folders, put_aside
@@ -47,12 +46,11 @@ from zkd.storage.snapshots.restore import (
     locked,
     require_restorable,
     restore,
+    with_stored_role,
     writing,
 )
 from zkd.storage.snapshots.snapshot import require_related
 from zkd.storage.snapshots.undo import Undone, undo
-from zkd.storage.treefile.reader import open_tree
-from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.paths import ROOT
 from zkd.zab.progress import DiskMarks, owner_of
@@ -261,7 +259,8 @@ def accept_log_end(server: Config) -> GivenUp:
     for finding in check_tree_readable(server.data_dir, server.data_log_dir):
         raise OperatorError(finding.what, finding.where, finding.mend, code=finding.code)
     folders = Folders(server.data_dir, server.data_log_dir)
-    standalone = not server.distributed and not _was_member(server)
+    settings = with_stored_role(storage_settings(server), folders)
+    standalone = settings.commit_on_append
     reached = highest_zxid(folders)
     seal_history(server, may_be_short=True)  # a loss begins a new timeline
     moved: list[Path] = []
@@ -280,7 +279,7 @@ def accept_log_end(server: Config) -> GivenUp:
                 _accept_members_loss(folders.data)
             moved.extend(put_aside(folders, later_snapshots(folders.data, end)))
 
-    settings = replace(storage_settings(server), accept_log_end=True, before_giving_up=prepare)
+    settings = replace(settings, accept_log_end=True, before_giving_up=prepare)
     try:
         engine = Engine(folders.data, folders.log, settings, effects_of=replayer(settings))
         given_up = engine.given_up or GivenUp("", engine.durable, engine.durable, ())
@@ -302,14 +301,3 @@ def _accept_members_loss(data_dir: Path) -> None:
         known = stored if stored.ensemble == known.ensemble else known
     accepted = replace(known, rolled_back=False, loss_accepted=True)
     replace_bytes(path, accepted.encode(), sync="content and name")
-
-
-def _was_member(server: Config) -> bool:
-    """Whether the tree is a member's, also if the command was given only its dataDir."""
-    with (
-        suppress(OperatorError, apsw.Error),  # the engine reports a damaged file
-        leaving_no_trace(),
-        closing(open_tree(server.data_dir, server.data_log_dir, cache_bytes=0)) as tree,
-    ):
-        return is_member(tree.db)
-    return False

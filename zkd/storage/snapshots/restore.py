@@ -65,7 +65,7 @@ from zkd.storage.snapshots.renewal import (
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related, restore_into
 from zkd.storage.treefile.generation import GenerationWriter, remove_tree
-from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogReader, LogWriter
@@ -224,6 +224,19 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
         shutil.rmtree(left, ignore_errors=True)
     with tempfile.TemporaryDirectory(prefix="snapshot-", suffix=".tmp", dir=data_dir) as folder:
         yield Path(folder)
+
+
+def with_stored_role(settings: StorageSettings, folders: aside.Folders) -> StorageSettings:
+    """Return a member's settings if the tree file is a member's. A command that was given only the
+    dataDir has a standalone server's settings, with which an engine would commit all proposals."""
+    with (
+        suppress(apsw.Error, OperatorError, UnicodeDecodeError),  # the engine reports damage
+        leaving_no_trace(),
+        closing(open_tree(folders.data, folders.log, cache_bytes=0)) as tree,
+    ):
+        if is_member(tree.db):
+            return replace(settings, commit_on_append=False)
+    return settings
 
 
 def recover_once(

@@ -40,7 +40,14 @@ from zkd.storage.snapshots.renewal import (
     identity_moves,
     order_end_of_sessions,
 )
-from zkd.storage.snapshots.restore import files_of, later_snapshots, locked, recover_once, writing
+from zkd.storage.snapshots.restore import (
+    files_of,
+    later_snapshots,
+    locked,
+    recover_once,
+    with_stored_role,
+    writing,
+)
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.storage.txnlog.mark import read_mark
 from zkd.storage.txnlog.replay import EffectsOf
@@ -97,6 +104,7 @@ def undo(
         with writing(data_dir):
             exchange = partial(_exchange, folders, name, settings, renewed, ends_sessions=ends)
             moved = _with_reserve(log_dir, exchange)
+    settings = with_stored_role(settings, folders)
     zxid, nodes, refusal = recover_once(data_dir, log_dir, settings, effects_of)
     return Undone(log_dir / name, zxid, nodes, moved, refusal, renewed)
 
