@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import json
-from contextlib import closing, contextmanager, nullcontext
+import shutil
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 
 import apsw
 import pytest
@@ -24,6 +25,7 @@ from restore_support import (
 )
 from storage_model import SMALL
 
+from tests.harness.data_files import compress
 from tests.harness.errors import raises
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage import identity
@@ -38,6 +40,7 @@ from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.snapshots.undo import Undone
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import read_meta
+from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.ephemeral import ENDED_SESSION_MS as ENDED
 
@@ -172,11 +175,12 @@ def test_a_replacement_moves_all_later_data_aside_and_an_undo_brings_it_back(ser
     touch(server.snapshots, "snapshot.1.zkd", "snapshot.4/file", *later)
     damage(server.logs / NEW_LOG, "bytes")
     done = server.restore(
-        server.snapshot("1"), before_replacing=lambda: seen.append(server.tree.exists())
+        compress(server.snapshot("1")), before_replacing=lambda: seen.append(server.tree.exists())
     )
     moved = tuple(f / done.moved[0].name for f in (server.logs, server.data, server.snapshots))
     assert done == Restored(1, 1, NODES - 1, 0, moved, None, OURS.renewed(5 * EPOCH), OURS)
     assert list(map(names, moved)) == [{LOG_NAME, MARK_NAME}, {"tree-1.db", IDENTITY_NAME}, later]
+    assert (server.snapshots / "snapshot.4").is_dir()
     assert (names(server.data), common_zxid(moved[0])) == ({"tree-2.db", IDENTITY_NAME}, 1)
     assert (server.sessions_after("1"), server.epochs()) == ({SESSION: ENDED}, (5, 4))
     assert (identity.read(server.data), server.steps) == (done.ensemble, ["tree", "copy", "tree"])
@@ -194,12 +198,13 @@ def test_a_replacement_moves_all_later_data_aside_and_an_undo_brings_it_back(ser
 
 @pytest.mark.usefixtures("unopened")
 def test_the_snapshot_of_another_ensemble_needs_consent_and_displaces_all_others(server):
-    touch(server.write("1").snapshots, "snapshot.0.zkd", "snapshot.notes")
+    touch(server.write("1").snapshots, "snapshot.0.zkd", "snapshot.notes", "../tree-7.db")
     snapshot = server.snapshot("1", THEIRS).rename(server.snapshots / "snapshot.1.zkd")
     with server.refusing("other_ensemble", snapshot, " --other-ensemble "):
         server.restore(snapshot)
     server.restore(snapshot, other_ensemble=True, renewal=Renewal(keep_sessions=True))
     assert names(server.snapshots) == {snapshot.name, "snapshot.notes"}
+    assert names(server.data) == {"tree-8.db", IDENTITY_NAME}
     assert server.sessions_after("1") == {SESSION: 4000}
 
 
@@ -269,7 +274,7 @@ def test_a_scratch_folder_replaces_those_of_killed_processes(server):
     [
         ("2", (0, 0), None, (2, 2)),
         ("2", (6, 5), (4, 3), (6, 5)),
-        ("2345+e", (4, 0), None, (4, 3)),
+        ("234s+e", (4, 0), None, (4, 3)),
     ],
 )
 def test_a_new_log_has_the_highest_known_epochs_and_is_durable_before_the_moves(
@@ -284,24 +289,38 @@ def test_a_new_log_has_the_highest_known_epochs_and_is_durable_before_the_moves(
         passes.append([])
         return passes[-1].append
 
+    def observed():
+        """SQLite's close hides a failed checkpoint. With this reader, the close attempts none."""
+        reader = stack.enter_context(closing(LogReader(server.logs / NEW_LOG)))
+        for number, row in enumerate(rows):
+            assert reader.db.execute("SELECT count(*) FROM txn").get == number // 2 * 2
+            yield row
+
     def verify(tree, log):
         assert (tree, calls[0]) == (server.tree, ("fsync", NEW_LOG))
-        with closing(apsw.Connection(f"{log}")) as db:
+        with closing(apsw.Connection(shutil.copy(log, f"{server.folder}/copy"))) as db:
             assert db.execute("SELECT zxid, body FROM txn").fetchall() == rows
         passes.append([])
 
     with (
         server.job(server.snapshot("++1"), SMALL, effects_of) as job,
         system_calls("fsync") as calls,
+        ExitStack() as stack,
     ):
         options = {"fuzzy": True, "identity_at": OURS.renewed, "epochs": least, "verify": verify}
-        assert job.with_new_log(rows, **options) == len(rows)
+        assert job.with_new_log(observed(), **options) == len(rows)
     assert (job.epochs, server.epochs(), job.ensemble) == (
         epochs,
         epochs,
         OURS.renewed(rows[-1][0]),
     )
     assert list(map(len, passes)) == [2] * (len(rows) // 2) + [1, 0]
+
+
+def test_the_rows_of_a_zkd_log_are_copied_without_a_trial(server):
+    with server.job(server.snapshot(""), SMALL, pytest.fail) as job:
+        assert (job.moved, job.epochs) == ((), (0, 0))
+        assert job.with_new_log(played("1")[1], fuzzy=False, identity_at=OURS.renewed) == 1
 
 
 def test_a_failed_replacement_leaves_no_file(server, monkeypatch):
@@ -365,6 +384,16 @@ def test_a_damaged_row_ends_the_replay_and_is_reported_as_the_next_starts_refusa
     assert restoring.recover_once(server.data, server.logs, SMALL, EFFECTS)[:2] == (0, None)
 
 
+def test_a_damaged_page_ends_the_trial_and_the_replay(server, monkeypatch):
+    def damaged(*_):
+        raise apsw.CorruptError
+
+    server.write("1e", None, purged=1)
+    monkeypatch.setattr("zkd.storage.txnlog.log._slice", damaged)
+    with server.job(server.snapshot("1")) as job:
+        assert job.with_own_log() == 0
+
+
 def test_a_log_that_is_missing_damaged_or_of_another_history_is_not_kept(server):
     snapshot = server.snapshot("5")
     with server.refusing("log_missing", server.log):
@@ -393,7 +422,7 @@ FITS, GAP, OTHER = "", "log_gap", "other_history"
         ("1ee", 0, "", {"1e": FITS, "5e": OTHER, "1ee": OTHER}),
         ("1?", 0, "", {"1e": OTHER, "=5e": FITS}),
         ("1+2", 0, "", {"=15": FITS}),
-        ("1ee2", 1, "", {"5": FITS}),
+        ("1ee2", 1, "", {"5": FITS, "-1": OTHER}),
         ("123", 1, BAD_ROW(2), {"5": FITS, "=15": FITS}),
         ("12", 0, "UPDATE txn SET body = x'' WHERE zxid = 2", {"1e": OTHER}),
     ],
@@ -523,10 +552,13 @@ def test_a_failed_undo_is_repeated_without_the_reserve_only_on_a_full_disk(serve
     move, number = undoing.move, errno.EIO
 
     def limited(*arguments):
+        targets = [step.target for step in arguments[1]]
+        assert len(set(targets)) == len(targets), "a rollback could not reverse these moves"
         (failing(number) if (server.logs / "reserve").exists() else move)(*arguments)
 
     monkeypatch.setattr(undoing, "move", limited)
     with server.refusing("system_error", server.data):
         server.undo()
+    touch(server.data, f"{OLD}/{ORDER}")
     number = errno.ENOSPC
     assert server.undo().moved[0].parent == server.logs

@@ -263,11 +263,8 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
     if not TREE_FILE.match(snapshot.name):
         return
     for folder in dict.fromkeys((snapshot.parent, log_dir, log_dir / snapshot.parent.name)):
-        path = find_log(folder)
-        if not path.exists():
-            continue
         try:
-            log = LogReader(path)
+            log = LogReader(find_log(folder))
         except (apsw.Error, OperatorError):
             continue
         try:
@@ -468,18 +465,15 @@ class RestoreJob:
         """Write a log of `rows` for tree generation `number`, with at least the epochs `least`.
         Returns the log's ID, the number of rows, and the last zxid."""
         claims, _ = read_mark(self.log_dir / MARK_NAME)
-        epoch = self.reader.zxid >> 32
-        epochs = (max(epoch, least[0]), max(epoch, least[1]))
         if claims is not None:
-            epochs = (max(epochs[0], claims.accepted_epoch), max(epochs[1], claims.current_epoch))
+            least = (max(least[0], claims.accepted_epoch), max(least[1], claims.current_epoch))
         with closing(LogWriter(path, cache_bytes=self.settings.log_cache_bytes)) as log:
-            log.replace(number, self.reader.zxid, epochs)
+            log.replace(number, self.reader.zxid, None)
             count = 0
             while batch := list(islice(rows, ROWS_A_COMMIT)):
                 log.append(batch)
                 count += len(batch)
-            if log.end >> 32 > epoch:
-                log.set_epochs(*(max(log.end >> 32, known) for known in epochs))
+            log.set_epochs(*(max(log.end >> 32, epoch) for epoch in least))
             log.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
         sync_file(path)
         self.epochs = (log.meta.accepted_epoch, log.meta.current_epoch)
@@ -622,7 +616,7 @@ def _unidentified(log: LogReader) -> OperatorError:
 def _digest_in(log: LogReader, zxid: int) -> int | None:
     """Return the digest in transaction `zxid`, or None if it is missing or unreadable."""
     with suppress(OperatorError, apsw.CorruptError, Malformed):
-        for logged, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
+        for logged, body in log.read(zxid - 1):
             return txn.decode(body).digest if logged == zxid else None
     return None
 
