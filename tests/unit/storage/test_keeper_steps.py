@@ -109,6 +109,10 @@ class Log:
     def time(self):
         return self.wall
 
+    def thread(self, count, thread_name_prefix):
+        assert (count, thread_name_prefix) == (1, "log")
+        return self
+
     def submit(self, work):
         self.calls.append(START)
         self.job, self.work = Future(), work
@@ -201,7 +205,7 @@ def log(monkeypatch):
         "FreePages": Pages,
         "mean_row_bytes": Log.mean_row_bytes,
     }
-    for name, part in (parts | {"ThreadPoolExecutor": lambda *_, **__: made}).items():
+    for name, part in (parts | {"ThreadPoolExecutor": made.thread}).items():
         monkeypatch.setattr(keeping, name, part)
     return made
 
@@ -322,6 +326,11 @@ def test_an_idle_log_is_purged_to_its_limit_once_it_is_a_little_above(log):
     assert (log.purged(True), log.purged(True)) == ([(1, MIB)], [])
     log.append(10)
     assert log.purged(True) == []
+    log.append(1)
+    log.purge = lambda *_: 0  # as before the first row of an epoch
+    log.purged(True), log.append(-1)
+    del log.purge
+    assert log.purged(True) == []
 
 
 def test_a_busy_log_is_purged_from_twice_its_limit_by_twice_the_appends(log):
@@ -376,7 +385,11 @@ def test_a_log_above_its_share_gives_up_only_rows_that_the_tree_file_has(log):
     log.limit(400, 8)
     assert log.shrink() == (True, ("release", 8, 0.002))
     keeper.pages.due = 0
-    assert not keeper.can_shrink(LARGE)
+    log.first = pytest.fail  # without rows to give up, a step does not query the log
+    assert (keeper.can_shrink(LARGE), log.shrink()) == (False, (False,))
+    log.limit(500, 8)
+    keeper.pages.due = 9
+    assert log.shrink() == (True, ("release", 8, 0.002))
 
 
 def test_rows_are_given_up_in_pieces_of_an_eighth_of_a_step(log):

@@ -6,6 +6,7 @@ import errno
 import json
 import shutil
 from contextlib import ExitStack, closing, contextmanager, nullcontext
+from dataclasses import replace
 
 import apsw
 import pytest
@@ -43,6 +44,7 @@ from zkd.storage.treefile.schema import read_meta
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.ephemeral import ENDED_SESSION_MS as ENDED
+from zkd.tree.settings import TreeSettings
 
 REFUSE, KEEP_LOG, REPLACE = ExistingData
 NOBODY, EFFECTS = EnsembleIdentity(), replayer(SMALL)
@@ -258,6 +260,13 @@ def test_an_apache_snapshot_is_an_import_only_in_its_own_directory(
         assert tree.sessions() == {SESSION: timeout}
     snapshot.write_bytes(b"another format")
     assert not restoring.is_in_apache_folder(snapshot)
+
+
+def test_an_apache_snapshot_is_converted_with_the_servers_settings(server):
+    settings = replace(SMALL, tree=TreeSettings(digest_enabled=False))
+    snapshot = apache_files(server.folder, "", "", "")
+    with restoring._opened(snapshot, server.folder, settings) as reader:
+        assert (reader.digest, reader.path.parents[1]) == (0, server.folder)
 
 
 def test_a_scratch_folder_replaces_those_of_killed_processes(server):
