@@ -32,7 +32,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.storage import identity
 from zkd.storage.files import END_SESSIONS_NAME as ORDER
 from zkd.storage.files import IDENTITY_NAME, LOG_NAME, MARK_NAME, DirectoryLock, value_path
-from zkd.storage.repair.aside import JOURNAL, common_zxid
+from zkd.storage.repair.aside import JOURNAL, Folders, common_zxid
 from zkd.storage.snapshots import restore as restoring
 from zkd.storage.snapshots import undo as undoing
 from zkd.storage.snapshots.renewal import Renewal
@@ -526,6 +526,8 @@ def test_an_undo_does_not_commit_a_members_proposals_even_without_its_settings(s
     server.write("12", "1", member=1).put_aside(OLD)
     assert server.undo() == Undone(server.logs / OLD, 2, None, (), None)
     assert server.sessions_after("1") == {SESSION: 4000}
+    execute(server.tree, BAD_TEXT)
+    assert restoring.with_stored_role(SMALL, Folders(server.data, server.logs)) == SMALL
 
 
 def test_a_damaged_log_comes_back_with_the_next_starts_refusal(server):
