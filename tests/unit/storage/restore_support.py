@@ -126,6 +126,11 @@ class Files:
     def snapshot(self, letters, ensemble=OURS, **options):
         return tree_file(self.folder / "kept.zkd", letters, ensemble=ensemble.text(), **options)
 
+    def live_meta(self):
+        """Return the values of a log that its writer has open."""
+        with closing(LogReader(self.log)) as log:
+            return log.meta()
+
     def epochs(self):
         with leaving_no_trace(), closing(LogReader(self.log)) as log:
             return log.meta().accepted_epoch, log.meta().current_epoch

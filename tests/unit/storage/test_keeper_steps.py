@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 from contextlib import contextmanager
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,8 +15,13 @@ import apsw
 import pytest
 from log_support import armed
 
+from zkd.storage import txnlog
 from zkd.storage.settings import StorageSettings
 from zkd.storage.txnlog import keeper as keeping
+
+if not keeping.__file__.endswith(".py"):  # a compiled module accepts no stand-ins
+    SOURCE = spec_from_file_location("plain_keeper", Path(txnlog.__file__).with_name("keeper.py"))
+    SOURCE.loader.exec_module(keeping := module_from_spec(SOURCE))
 
 MIB = 1 << 20
 PAGE = 128_000

@@ -363,17 +363,18 @@ def test_a_kept_log_is_replayed_into_a_tree_that_is_durable_before_the_log_names
 ):
     monkeypatch.setattr("zkd.storage.repair.recovery.PROGRESS_ROWS", 1)
     touch(server.write("123", "12").snapshots, "snapshot.3.zkd")
-    snapshot, name_tree = server.snapshot("1", THEIRS), restoring.LogWriter.name_tree
+    snapshot, sync_folder = server.snapshot("1", THEIRS), restoring.sync_folder
 
-    def named(log, number):
-        assert calls == [("fsync", "tree-2.db"), ("fsync", "data")] * 2
+    def synced(folder):
+        sync_folder(folder)
         assert not {"tree-2.db", MARK_NAME} & set(descriptors(server.folder))
-        name_tree(log, number)
+        calls.append(("generation", server.live_meta().generation))
 
-    monkeypatch.setattr(restoring.LogWriter, "name_tree", named)
+    monkeypatch.setattr(restoring, "sync_folder", synced)
     with system_calls("fsync") as calls:
         done = server.restore(snapshot, KEEP_LOG)
     assert done == Restored(1, 3, NODES - 3, 2, done.moved, None, None, THEIRS)
+    assert calls[:5] == [("fsync", "tree-2.db"), ("fsync", "data")] * 2 + [("generation", 1)]
     assert list(map(names, done.moved)) == [{"tree-1.db"}]
     assert (server.sessions_after("123"), identity.read(server.data)) == ({SESSION: 4000}, OURS)
     assert server.steps == ["tree", "copy", "log", "tree"]
@@ -398,8 +399,8 @@ def test_a_damaged_page_ends_the_trial_and_the_replay(server, monkeypatch):
         raise apsw.CorruptError
 
     server.write("1e", None, purged=1)
-    monkeypatch.setattr("zkd.storage.txnlog.log._slice", damaged)
-    with server.job(server.snapshot("1")) as job:
+    monkeypatch.setattr(restoring, "islice", damaged)  # by which the trial reads its rows
+    with server.job(server.snapshot("1"), SMALL, damaged) as job:
         assert job.with_own_log() == 0
 
 

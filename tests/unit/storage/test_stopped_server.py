@@ -26,7 +26,6 @@ from zkd.storage.repair.recovery import GivenUp
 from zkd.storage.snapshots.renewal import Renewal
 from zkd.storage.snapshots.restore import ExistingData
 from zkd.storage.treefile.reader import TreeReader
-from zkd.storage.txnlog.log import LogWriter
 from zkd.tree.ephemeral import ENDED_SESSION_MS as ENDED
 from zkd.zab.progress import DiskMarks
 
@@ -239,17 +238,18 @@ def test_a_standalone_server_is_renewed_before_it_gives_up_transactions(server, 
     with monkeypatch.context() as patch, server.refusing("disk_full", server.data):
         patch.setattr(stopped, "order_end_of_sessions", failing(errno.ENOSPC))
         stopped.accept_log_end(server.config)
-    give_up = LogWriter.give_up
+    put_aside, seen = stopped.put_aside, []
 
-    def prepared(*arguments):
-        assert (identity.read(server.data), names(server.snapshots)) == (
-            OURS.renewed(5 * EPOCH),
-            {"snapshot.2"},
+    def observed(*arguments):
+        moved = put_aside(*arguments)
+        seen.append(
+            (server.live_meta().losses, identity.read(server.data), names(server.snapshots))
         )
-        give_up(*arguments)
+        return moved
 
-    monkeypatch.setattr(LogWriter, "give_up", prepared)
+    monkeypatch.setattr(stopped, "put_aside", observed)
     done = stopped.accept_log_end(server.config)
+    assert seen == [(losses, OURS.renewed(5 * EPOCH), {"snapshot.2"}) for losses in (0, 1)]
     assert done == GivenUp(
         done.reason, 2, 3, (), 0, tuple(server.snapshots.glob("replaced-*")), True
     )
