@@ -305,9 +305,10 @@ class ObserverMaster:
         """Begin to synchronize an observer. It must wait if it is ahead of this server, or if this
         relay has too many transfers under way. Raises PeerFault."""
         end, epoch = self._informed, self._epoch
-        if handler.last_zxid > end and epoch_of(handler.last_zxid) == epoch:
+        processed = max(end, start_of(epoch))
+        if handler.last_zxid > processed and epoch_of(handler.last_zxid) == epoch:
             return
-        decision = handler.choose_sync(self._state.history, end, max(end, start_of(epoch)))
+        decision = handler.choose_sync(self._state.history, end, processed)
         if handler.relayed and self.learners.is_throttled(decision.transfer):
             return  # if refused, it would fetch the data from the leader
         self.learners.check_throttle(decision.transfer)
