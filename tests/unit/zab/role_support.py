@@ -93,6 +93,14 @@ class Stepped:
         return self.do(self.role.epochs_saved)
 
 
+def closed(*conns, dead=False):
+    return [o.Close(conn, Text(), dead) for conn in conns]
+
+
+def to(conns, packet):
+    return [(conn, *packet[:3]) for conn in conns]
+
+
 def txns(*zxids):
     return [(zxid, b"body") for zxid in zxids]
 

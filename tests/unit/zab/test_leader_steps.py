@@ -20,8 +20,10 @@ from role_support import (
     TICK,
     Stepped,
     Text,
+    closed,
     configuration,
     reconfig,
+    to,
     txns,
     without,
 )
@@ -98,14 +100,6 @@ class Leading(Stepped):
         self.tick(ms + 1)
         assert self.role.phase is Phase.OVER
         return self.role.over
-
-
-def closed(*conns, dead=False):
-    return [o.Close(conn, Text(), dead) for conn in conns]
-
-
-def to(conns, packet):
-    return [(conn, *packet[:3]) for conn in conns]
 
 
 def stated(identity, zxid=NO_SHARED_ZXID):
