@@ -17,10 +17,12 @@ from tests.harness.errors import assert_facts
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from tests.integration.logins.club import Site
+from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.base.system import service_user, textfiles
 from zkd.base.system.service_user import ServiceUser
 from zkd.config.tls.stores import StoreFile, read_identity
+from zkd.server.supervisor import dry_run
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
 
@@ -160,3 +162,20 @@ def test_a_plugins_secret_file_that_only_root_can_read_fails_the_check(
     status, *output = run_zkd("config", "check", place / "zoo.cfg")
     assert status == 1
     assert_facts("".join(output), "nobody", "plugin.auth.club.word.file")
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "level"),
+    [(0, "state", "warning"), (GROUP, "state", "error"), (0, "other", "error")],
+)
+def test_a_data_directory_that_systemd_will_provide_is_only_a_warning(
+    owner: int, name: str, level: str, place: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """/var/lib/zkd belongs to root until the unit's first start."""
+    monkeypatch.setattr(dry_run, "UNIT_DIRECTORIES", (place / "state",))
+    (place / name).mkdir(0o755)
+    os.chown(place / name, owner, owner)
+    config = configuration.load(None, {"dataDir": f"{place}/{name}/zoo", "clientPort": "2181"})
+    with service_user.user_of(place / "data", None).assumed():
+        (finding,) = dry_run.findings(config, with_plugins=False)
+    assert (finding.level, finding.key, finding.code) == (level, "dataDir", "permission_denied")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import subprocess
@@ -11,6 +12,7 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,6 +23,7 @@ from zkd.server.admin import snapshot_child
 from zkd.server.admin.snapshots import LEFT, Snapshots
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.txnlog.replay import replayer
 from zkd.telemetry import logs
 
@@ -121,3 +124,26 @@ def test_a_child_whose_server_has_stopped_says_nothing(tmp_path: Path) -> None:
     )
     os.close(writer)
     assert done.stderr == ""
+
+
+@pytest.mark.parametrize(
+    ("failure", "code"),
+    [(NoSnapshot("a", "b", "c", code="truncated"), "truncated"), (OSError(), "")],
+)
+def test_a_server_of_release_1_1_can_read_the_error_of_a_child(
+    failure: Exception,
+    code: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+) -> None:
+    """That server starts the new child between an upgrade and its own restart."""
+    job = {"raw": {"dataDir": str(tmp_path), "clientPort": "1"}, "purge": True}
+    monkeypatch.setattr(sys, "stdin", io.StringIO(json.dumps(job)))
+    monkeypatch.setattr(snapshot_child, "signal", Mock())
+    monkeypatch.setattr(snapshot_child, "die_with_parent", Mock())
+    monkeypatch.setattr(snapshot_child, "purge", Mock(side_effect=failure))
+    assert snapshot_child.main() == 0
+    answer = json.loads(capfd.readouterr().out)
+    assert answer["error"] == (["a", "b", "c"] if code else ["OSError: ", str(tmp_path), ""])
+    assert (answer.get("code", ""), answer.get("no_snapshot", False)) == (code, bool(code))

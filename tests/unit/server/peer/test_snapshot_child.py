@@ -11,14 +11,17 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from peer_support import configured
 
 from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
+from zkd.server.peer.wire import snapshot_child
 from zkd.server.peer.wire.snapshot_child import Control, Descriptor, Job, receive, send
 from zkd.storage.apache.snapshot_file import FormatError
+from zkd.storage.errors import TreeDamaged
 from zkd.storage.files import tree_path
 
 LIMIT = 1 << 20
@@ -105,3 +108,19 @@ def test_the_child_imports_neither_the_configuration_nor_the_plugins() -> None:
     code = "import sys, zkd.server.peer.wire.snapshot_child; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert {"zkd.config", "zkd.plugins"}.isdisjoint(modules)
+
+
+@pytest.mark.parametrize("kind", [OperatorError, TreeDamaged])
+def test_a_peer_of_release_1_1_can_read_the_error_of_a_child(
+    kind: type[OperatorError], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That peer starts the new child between an upgrade and its own restart."""
+    control = Mock()
+    monkeypatch.setattr(snapshot_child, "Control", lambda _: control)
+    monkeypatch.setattr(snapshot_child, "die_with_parent", Mock())
+    monkeypatch.setattr(snapshot_child, "send", Mock(side_effect=kind("a", "b", "c", code="d")))
+    job = {"send": True, "control": 0, "parent": 0, "data_dir": "", "log_dir": "", "stall_s": 1}
+    assert snapshot_child.main(json.dumps(job)) == 1
+    control.send.assert_called_once_with(
+        error=["a", "b", "c"], code="d", damaged=kind is TreeDamaged
+    )
