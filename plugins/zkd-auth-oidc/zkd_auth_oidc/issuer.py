@@ -12,7 +12,7 @@ from typing import Any, Final
 from zkd.plugins.api import Expired, Unavailable
 from zkd_auth_oidc import web
 from zkd_auth_oidc.options import Options
-from zkd_auth_oidc.published import NO_KEY, PREFIX, Published, fetch
+from zkd_auth_oidc.published import NO_KEY, Published, fetch
 from zkd_auth_oidc.tokens import Key, Token
 
 ASKED_MAX: Final = 64
@@ -143,9 +143,9 @@ class Issuer:
             try:
                 self._succeeded(fetch(self.options), asked)
             except web.Unexpected as error:
-                self._failed(str(error), error.pause_s)
+                self._failed(error, error.pause_s)
             except Exception as error:  # noqa: BLE001  without this thread, no key is ever withdrawn
-                self._failed(str(error) or repr(error), 0.0)
+                self._failed(error, 0.0)
 
     def _succeeded(self, published: Published, asked: set[str]) -> None:
         with self._changed:
@@ -165,9 +165,10 @@ class Issuer:
         if is_new and not published.has_usable_key:
             log.warning("%s", NO_KEY)
 
-    def _failed(self, problem: str, pause_s: float) -> None:
+    def _failed(self, error: Exception, pause_s: float) -> None:
+        problem, is_setting = str(error) or repr(error), isinstance(error, web.WrongSettings)
         with self._changed:
-            is_new = problem != self.problem and (not self.problem or PREFIX in problem)
+            is_new = problem != self.problem and (not self.problem or is_setting)
             due = time.monotonic() + max(self.options.fetch_pause_s, pause_s)
             self._due = min(self._due, due)
             self._end("failed", problem)

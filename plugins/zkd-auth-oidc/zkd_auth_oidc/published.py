@@ -57,7 +57,7 @@ def fetch(options: Options) -> Published:
     else:
         document = _get(source, options, deadline, KEY_SET, _authorization(options), mend)
     if not isinstance(members := document.get("keys"), list):
-        raise Unavailable(f"{source}: this is not a key set (JWKS); {mend}")
+        raise web.WrongSettings(f"{source}: this is not a key set (JWKS); {mend}")
     return Published(metadata, tuple(filter(None, map(read_key, members))))
 
 
@@ -87,7 +87,7 @@ def _discover(options: Options, deadline: float) -> dict[str, Any]:
     mend = f"check {PREFIX}issuer"
     metadata = _get(url, options, deadline, web.JSON, None, mend)
     if (named := metadata.get("issuer")) != options.issuer:  # Discovery 1.0, 4.3
-        raise Unavailable(f"{url} names the issuer {named!r:.200}; {mend}")
+        raise web.WrongSettings(f"{url} names the issuer {named!r:.200}; {mend}")
     return metadata
 
 
@@ -104,7 +104,7 @@ def _get(
             mend = f"the token in {PREFIX}keysTokenFile has expired or may not read the keys"
         elif error.status in (401, 403):
             mend = f"the provider requires a login, so set {PREFIX}keys and keysTokenFile"
-        raise Unavailable(f"{error}; {mend}") from None
+        raise web.WrongSettings(f"{error}; {mend}") from None
 
 
 def _authorization(options: Options) -> str | None:
@@ -113,7 +113,7 @@ def _authorization(options: Options) -> str | None:
         return None
     words = _read(options.keys_token_file, "keysTokenFile").split()
     if len(words) != 1 or not words[0].isascii():
-        raise Unavailable(
+        raise web.WrongSettings(
             f"{options.keys_token_file} must contain one token; check {PREFIX}keysTokenFile"
         )
     return f"Bearer {words[0].decode()}"
@@ -124,4 +124,4 @@ def _read(path: Path, setting: str) -> bytes:
         with path.open("rb") as file:
             return file.read(web.ANSWER_BYTES_MAX)
     except OSError as error:
-        raise Unavailable(f"{path}: {error.strerror}; check {PREFIX}{setting}") from None
+        raise web.WrongSettings(f"{path}: {error.strerror}; check {PREFIX}{setting}") from None

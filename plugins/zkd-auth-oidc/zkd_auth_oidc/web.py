@@ -31,6 +31,10 @@ class Unexpected(Unavailable):
         self.pause_s = pause_s
 
 
+class WrongSettings(Unavailable):
+    """Raised for a failure that lasts until the operator corrects a setting, unlike an outage."""
+
+
 def is_safe_url(url: str) -> bool:
     """Return whether `url` is https, or http on loopback, and has no user and no fragment."""
     try:
@@ -129,7 +133,7 @@ def exchange(
             body = response.read(ANSWER_BYTES_MAX + 1)
             left_s(deadline)
     except ssl.SSLCertVerificationError as error:
-        raise Unavailable(
+        raise WrongSettings(
             f"{url}: CERTIFICATE_VERIFY_FAILED, {error.verify_message.rstrip('.')}; check "
             "plugin.auth.oidc.caFile and the host name"
         ) from None
