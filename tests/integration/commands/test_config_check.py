@@ -54,9 +54,10 @@ REFUSED = {
     "foreign address": ("clientPortAddress=192.0.2.1", "invalid_address clientPortAddress"),
     "foreign server line": (
         MEMBER + "server.1=192.0.2.1:{port}:{other}",
-        "192.0.2.1",
+        "invalid_address 192.0.2.1",
     ),
-    "one port twice": (MEMBER + "clientPort={other}", "election"),
+    "one port twice": (MEMBER + "clientPort={other}", "port_in_use 127.0.0.1"),
+    "malformed host": (MEMBER + "server.1=a..b:{port}:{other}", "invalid_address a..b"),
     "quorum TLS": (MEMBER + "sslQuorum=true", "missing_key ssl.quorum.keyStore.location"),
     "quorum SASL": (MEMBER + "quorum.auth.enableSasl=true", "no_credentials --for-servers"),
 }

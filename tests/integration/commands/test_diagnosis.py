@@ -315,6 +315,9 @@ def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
         assert new["leader"] != old["leader"]
         assert new["reason"] in [one["fields"].get("reason") for one in events()[:-1]]
         assert {"role.ended", "member.joined"} <= {one["event"] for one in events()}
+        seen = len(events())
+        ensemble.members[new["leader"]].kill("peer")
+        until(lambda: "connection_lost" in [one["fields"].get("code") for one in events()[seen:]])
 
 
 @pytest.mark.slow("ensembles")

@@ -129,7 +129,7 @@ def test_addresses_observers_and_letter_case(run):
         (["--observer", "zk1"], "missing_key", "HOST"),
         (["zk1", "--user", "operator"], "reserved_name", "operator"),
         (["zk1", "--user", "a/b"], "invalid_value", "'a/b'"),
-        (["zk1", "--client-port", "7000"], "duplicate_port", 7000),
+        (["zk1", "--client-port", "7000"], "port_in_use", 7000),
         (["zk1", "--data-dir", "data"], "relative_path", "--data-dir"),
         (["zk1", "--set", "tikTime=5"], "unknown_key", "tikTime"),
         (["zk1", "--set", "server.9=a:1:2"], "reserved_key", "server.9"),

@@ -108,6 +108,9 @@ STATES: dict[str, tuple[dict[str, str], int, list[str], str]] = {
         1, ["no_leader"], "This instance is not currently serving requests: no leader",
     ),
     "one process is silent": (
+        {"srvr": f"{SRVR}Missing process: storage\n"}, 0, ["process_silent"], "storage"
+    ),
+    "one process of zkd 1.1 is silent": (
         {"srvr": f"{SRVR}storage did not answer in time\n"}, 0, ["process_silent"], "storage"
     ),
     "no descriptors": (

@@ -49,7 +49,7 @@ def test_a_property_is_expanded_and_stays_secret(tmp_path: Path, name: str, sour
 def test_a_line_that_the_file_does_not_use_stays_unknown(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_ann="x${part}"', "other=1\n", {})
     assert [(one.code, one.key) for one in found.warnings] == [("unknown_key", "other")]
-    with raises("invalid_jaas", "user_ann", "${NAME}") as refused:
+    with raises("missing_key", "user_ann", "${NAME}") as refused:
         SaslLogins(found.raw, "clients", "Server")
     assert refused.value.where.endswith("jaas:2")
     assert "part" not in refused.value.what + refused.value.mend
@@ -63,7 +63,7 @@ def test_javas_forms_of_the_path(tmp_path: Path, form: str) -> None:
 
 def test_a_slash_does_not_cut_a_password_that_java_refuses(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_bob=7/Xy9+long\n user_ann="a"', "", {})
-    with raises("invalid_jaas", "slash"):
+    with raises("invalid_syntax", "slash"):
         SaslLogins(found.raw, "clients", "Server")
 
 

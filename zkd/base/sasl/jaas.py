@@ -114,7 +114,7 @@ class _Parser:
             f"the JAAS file cannot be read: {what}",
             f"{self._where}:{self._cut_line or self._line}",
             'the syntax is: Server { CLASS required name="value"; };',
-            code="invalid_jaas",
+            code="invalid_syntax",
         )
 
     def _found(self) -> str:
@@ -180,5 +180,5 @@ class _Parser:
             f"the JAAS file cannot be read: {what}",
             f"{self._where}:{line}",
             mend,
-            code="invalid_jaas",
+            code="missing_key",
         )

@@ -62,10 +62,10 @@ def document(path: Path) -> dict[str, Any]:
     except yaml.MarkedYAMLError as error:  # its text would quote the line, with the secret
         line = error.problem_mark.line + 1 if error.problem_mark else "?"
         raise OperatorError(
-            f"this is not valid YAML: {error.problem}", f"{path}:{line}", code="invalid_yaml"
+            f"this is not valid YAML: {error.problem}", f"{path}:{line}", code="invalid_syntax"
         ) from None
     except yaml.YAMLError:
-        raise OperatorError("this is not valid YAML", str(path), code="invalid_yaml") from None
+        raise OperatorError("this is not valid YAML", str(path), code="invalid_syntax") from None
     if not isinstance(data, dict) or not data.keys() <= {*GROUPS, "login"}:
         what = "a users file may contain only clients, servers and login"
         raise OperatorError(

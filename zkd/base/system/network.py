@@ -19,9 +19,10 @@ from contextlib import ExitStack, suppress
 from typing import Any, Final, NamedTuple
 
 from zkd.base.addresses import parse_ip, without_brackets
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 
 BACKLOG: Final = 128
+_UNREACHABLE: Final = (errno.ENETUNREACH, errno.ETIMEDOUT, errno.EHOSTDOWN, errno.EHOSTUNREACH)
 _LACKING: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENODEV, errno.EINVAL)
 """Errors for an address that this machine cannot use. The last two come from link-local ones."""
 _IP_FREEBIND: Final = 15
@@ -104,8 +105,23 @@ def places_to_bind(host: str, port: int, key: str) -> list[SocketAddress]:
             f"cannot {verb} {key}: {error.strerror}",
             show((host, port)),
             f"set {key} to a name or address of this machine, or to 0.0.0.0 for all addresses",
-            code="invalid_address",
+            code=bind_code(error),
         ) from None
+
+
+def bind_code(error: OSError) -> str:
+    """Return the code of an OperatorError for an address that cannot be resolved or bound."""
+    if error.errno in _LACKING or (error.errno or 0) < 0:  # the resolver's numbers are negative
+        return "invalid_address"
+    return "privileged_port" if error.errno == errno.EACCES else system_code(error)
+
+
+def loss_code(error: Exception | None) -> str:
+    """Return the code for a connection that the other end has closed or that the network has lost;
+    "" for any other error. `error` is None after an orderly close."""
+    if error is None or isinstance(error, ConnectionError):
+        return "connection_lost"
+    return "unreachable" if isinstance(error, OSError) and error.errno in _UNREACHABLE else ""
 
 
 def listen(

@@ -24,7 +24,14 @@ from zkd.ops.client.tls import Tls, WrongHost
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
-from zkd.telemetry.status.reasons import PROBLEM, REASON, WRITES_WAIT, kept_in, reasons_in
+from zkd.telemetry.status.reasons import (
+    PROBLEM,
+    REASON,
+    WRITES_WAIT,
+    kept_in,
+    missing_in,
+    reasons_in,
+)
 
 if TYPE_CHECKING:
     from zkd.ops.client.session import Client
@@ -35,8 +42,6 @@ HOLDS = "Last transaction: "
 PATIENCE_S = 1.0
 """How long a client tries before the servers are asked why it gets no connection."""
 DIAGNOSIS_S = 1.0
-_SILENT = "did not answer in time"
-"""The end of the line by which `srvr` names a silent process. All releases send this text."""
 _OWN_CERTIFICATE = {
     "CERTIFICATE_EXPIRED": (
         "it has expired according to the server's clock (see `zkd tls renew`), or the server's "
@@ -319,7 +324,7 @@ def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
             if math.isfinite(number := float(value)):
                 metrics[name.removeprefix("zk_")] = number
     return Symptoms(
-        silent=re.findall(rf"^(.*) {_SILENT}$", srvr, re.MULTILINE),
+        silent=missing_in(srvr),
         complaints=reasons_in(srvr, PROBLEM),
         metrics=metrics,
         exposed_remedy=_mend_exposed(facts),

@@ -256,7 +256,7 @@ def _check_ports(line: ServerLine) -> None:
         if shared := clients & {address.quorum_port, address.election_port}:
             raise OperatorError(
                 f"server {line.id} uses port {min(shared)} both for clients and for other servers",
-                code="duplicate_port",
+                code="port_in_use",
             )
 
 

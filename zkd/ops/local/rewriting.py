@@ -166,7 +166,7 @@ class RestoreSession(TrustedSession):
                 "ensemble",
                 "the ensemble",
                 f"{move}, then {again}" if again else move,
-                code="unimplemented",
+                code="unsupported",
             )
 
     def send(self, op: int, body: bytes, parts: int = 1) -> None:

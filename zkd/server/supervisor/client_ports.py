@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from zkd.base.addresses import WILDCARDS
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError
 from zkd.base.system import network
 from zkd.base.system.network import SocketAddress
 from zkd.config import Config
@@ -107,4 +107,4 @@ def _port(
             mend = f"set {key} to 1024 or above, or grant the capability CAP_NET_BIND_SERVICE"
         elif holder := process_at(wanted[0].address[1]):
             what += f", held by {holder}"
-        raise OperatorError(what, error.filename, mend, code=system_code(error)) from None
+        raise OperatorError(what, error.filename, mend, code=network.bind_code(error)) from None

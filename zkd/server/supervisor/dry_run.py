@@ -128,7 +128,7 @@ def _ports(config: Config) -> None:
                 what,
                 network.show(shared[0].address),
                 "choose different ports",
-                code="conflicting_keys",
+                code="port_in_use",
             )
 
 

@@ -98,7 +98,7 @@ class Feed:
         if event == "member.begins" and self._looking_ms is None:
             self._looking_ms = time_ms
         elif event in ("member.ends", "member.role_over"):
-            self._end_role(time_ms, str(fields.get("reason")))
+            self._end_role(time_ms, str(fields.get("reason")), fields.get("code", ""))
         elif event == "member.role":
             self._leader = fields.get("leader")
         elif event == "member.serving":
@@ -107,10 +107,11 @@ class Feed:
             result = {**fields, "leader": self._leader, "ms": took_ms, "reason": self._reason}
             self._add(time_ms, LEVELS["info"], "election.finished", result | self._former)
 
-    def _end_role(self, time_ms: int, reason: str) -> None:
+    def _end_role(self, time_ms: int, reason: str, code: str) -> None:
         if self._role:
-            ended = {"role": self._role, "leader": self._leader, "reason": reason}
-            self._former = {"former_role": self._role, "former_leader": self._leader}
+            coded = {"code": code} if code else {}
+            ended = {"role": self._role, "leader": self._leader, "reason": reason, **coded}
+            self._former = {"former_role": self._role, "former_leader": self._leader, **coded}
             self._role, self._reason, self._looking_ms = "", reason, time_ms
             self._add(time_ms, LEVELS["warning"], "role.ended", ended)
 

@@ -62,11 +62,11 @@ def read_settings(path: Path) -> LogSettings:
     except yaml.MarkedYAMLError as error:
         where = f"{path}:{error.problem_mark.line + 1}" if error.problem_mark else str(path)
         raise OperatorError(
-            f"is not valid YAML: {error.problem}", where, code="invalid_yaml"
+            f"is not valid YAML: {error.problem}", where, code="invalid_syntax"
         ) from error
     except yaml.YAMLError as error:
         what = f"is not valid YAML: {str(error).splitlines()[0]}"
-        raise OperatorError(what, str(path), code="invalid_yaml") from error
+        raise OperatorError(what, str(path), code="invalid_syntax") from error
     return parse_settings({} if content is None else content, str(path))
 
 

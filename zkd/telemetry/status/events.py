@@ -22,7 +22,6 @@ from zkd.base.jute.names import op_name
 from zkd.telemetry.logs.event_feed import COUNTED, KINDS
 from zkd.telemetry.logs.event_file import FILE_NAME
 from zkd.telemetry.status.clocks import STEP_MS
-from zkd.zab.faults import CLOSED, LEADER_CLOSED, PEER_CLOSED
 
 STORM_GAP_MS: Final = 5000
 """Repetitions of an event that are at most this far apart become one counted event."""
@@ -118,12 +117,17 @@ _WITHOUT_PATHS: Final = {
 _STORMS_WITHOUT_PATHS: Final = {
     "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op}",
 }
-_LOST: Final = (
-    (re.compile(rf"\[Errno (32|103|104)\] .*|{PEER_CLOSED}|{LEADER_CLOSED}|{CLOSED}"),
-     "is gone or has closed the connection"),
-    (re.compile(r"\[Errno (101|110|112|113)\] .*"), "is gone or cannot be reached"),
-)  # fmt: skip
-"""The reasons for which a learner's connection ends, and what each says about the other server."""
+_LOST: Final = {
+    "connection_lost": "is gone or has closed the connection",
+    "unreachable": "is gone or cannot be reached",
+}
+"""The codes with which a learner's connection ends, and what each says about the other server."""
+_LOST_UP_TO_1_1: Final = {
+    r"\[Errno (32|103|104)\] .*": "connection_lost",
+    r"the (peer|leader) has closed the connection|closed": "connection_lost",
+    r"\[Errno (101|110|112|113)\] .*": "unreachable",
+}
+"""The reasons in the entries of zkd 1.1 and earlier, which have no codes."""
 _UNCLEAN: Final = (
     "; the previous run did not shut down gracefully (killed, or the machine went down)"
 )
@@ -295,7 +299,9 @@ def _cause(fields: Mapping[str, Any], prefix: str) -> str:
         if role == "following" and leader is not None
         else "the server that fed it"
     )
-    return next((f"{other} {text}" for form, text in _LOST if form.fullmatch(reason)), reason)
+    earlier = (code for form, code in _LOST_UP_TO_1_1.items() if re.fullmatch(form, reason))
+    code = str(fields.get("code") or next(earlier, ""))
+    return f"{other} {_LOST[code]}" if code in _LOST else reason
 
 
 def _filled(entry: TimelineEvent, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:

@@ -39,7 +39,15 @@ from zkd.telemetry.status.answers import (
     SessionExpiry,
 )
 from zkd.telemetry.status.environment import environment, full_version
-from zkd.telemetry.status.reasons import KEPT, NO_LEADER, PROBLEM, REASON, WRITES_WAIT, as_lines
+from zkd.telemetry.status.reasons import (
+    KEPT,
+    MISSING,
+    NO_LEADER,
+    PROBLEM,
+    REASON,
+    WRITES_WAIT,
+    as_lines,
+)
 
 if TYPE_CHECKING:
     from zkd.base.bus.queries import Part
@@ -139,13 +147,13 @@ def render(
         return b"ro" if peer["read_only"] else b"rw"
     if peer is None or not peer["serving"] or (gathered.is_stale and word in ("srvr", "stat")):
         reason = [*_reason_lines(gathered), *_holds(peer)] if word in ("srvr", "stat") else []
-        return _text([NOT_SERVING, *reason, *_missing(gathered)])
+        return _text([NOT_SERVING, *reason, *_missing(word, gathered)])
     if word == "mntr":
         return _text(_mntr(gathered, named=not stranger or config.metrics_top_public))
     lines = list(_RENDERERS[word](gathered, peer, config))
     if lines_max is not None and word in _UNBOUNDED and len(lines) > lines_max:
         lines[lines_max:] = [f"... {len(lines) - lines_max} more lines"]
-    return _text([*lines, *_missing(gathered)])
+    return _text([*lines, *_missing(word, gathered)])
 
 
 def _text(lines: Iterable[Line]) -> bytes:
@@ -160,8 +168,10 @@ def _path(path: str) -> str:
     return path if path.startswith("/") else f'"{path}"'
 
 
-def _missing(gathered: Gathered) -> list[str]:
-    return [f"{name} did not answer in time" for name in gathered.missing]
+def _missing(word: str, gathered: Gathered) -> list[str]:
+    """Return the lines that name silent processes. The commands of zkd 1.1 read the sentence."""
+    labeled = [f"{MISSING}{name}" for name in gathered.missing if word in ("srvr", "stat")]
+    return labeled + [f"{name} did not answer in time" for name in gathered.missing]
 
 
 def _reason_lines(gathered: Gathered) -> list[str]:

@@ -20,6 +20,8 @@ PROBLEM: Final = "Problem: "
 CODE: Final = "Code: "
 KEPT: Final = "Clients that still read: "
 """The label of the number of clients that a server without a leader still answers."""
+MISSING: Final = "Missing process: "
+"""The label of a process whose part is missing from the answer."""
 
 NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")
 DISK_FULL: Final = Reason("disk_full", "the disk is full")
@@ -34,6 +36,7 @@ _BEGINNINGS_UP_TO_1_1: Final = {
     "the tree has no room to grow": "tree_full",
     "the last reload was refused": "reload_refused",
 }
+_MISSING_UP_TO_1_1: Final = " did not answer in time"
 _KEPT_UP_TO_1_1: Final = "; new connections are refused; clients that still read: "
 """The texts of zkd 1.1 and earlier, which sent no codes. These texts never change."""
 
@@ -61,3 +64,9 @@ def kept_in(srvr: str) -> int:
     """Return how many clients a server without a leader still answers, according to `srvr`."""
     match = re.search(rf"(?:^{KEPT}|{_KEPT_UP_TO_1_1})(\d{{1,9}})$", srvr, re.MULTILINE)
     return int(match[1]) if match else 0
+
+
+def missing_in(srvr: str) -> list[str]:
+    """Return the processes whose parts are missing from an answer to `srvr`."""
+    labeled = re.findall(rf"^{MISSING}(.*)", srvr, re.MULTILINE)
+    return labeled or re.findall(rf"^(.*){_MISSING_UP_TO_1_1}$", srvr, re.MULTILINE)

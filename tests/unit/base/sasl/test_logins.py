@@ -84,7 +84,7 @@ def test_a_jaas_file(jaas_file: Path) -> None:
     ],
 )
 def test_a_jaas_file_that_is_wrong_is_told_with_its_line(text: str, line: int, what: str) -> None:
-    with raises("invalid_jaas", what) as told:
+    with raises("missing_key" if "${" in text else "invalid_syntax", what) as told:
         jaas.parse(text, "jaas.conf")
     assert told.value.where == f"jaas.conf:{line}"
 
@@ -127,7 +127,7 @@ def test_changes_of_users_print_json(tmp_path: Path) -> None:
         ("clients: {ann: {password: 123}}", "no_password ann"),
         ("clients: {ann: {ha1: abc}}", "no_password ann"),
         ("servers: {}\nlogin: ann", "unknown_user ann servers"),
-        ("clients: {ann: {password: 'secret}}", "invalid_yaml"),
+        ("clients: {ann: {password: 'secret}}", "invalid_syntax"),
     ],
 )
 def test_a_users_file_that_is_wrong_is_told_without_its_secrets(

@@ -76,7 +76,7 @@ def test_a_jaas_file_without_the_section_is_reported(tmp_path, caplog):
 
 
 def test_a_comment_of_another_syntax_in_a_jaas_file():
-    with raises("invalid_jaas", "jaas:1", "//"):
+    with raises("invalid_syntax", "jaas:1", "//"):
         jaas.parse("# users\n" + JAAS, "jaas")
 
 
@@ -92,7 +92,7 @@ def test_the_log_settings(saved):
 
 @pytest.mark.parametrize(
     ("text", "message"),
-    [("level:\n", "invalid_value level"), ("rate: 1\nlevel: [\n", "invalid_yaml log.yaml:3")],
+    [("level:\n", "invalid_value level"), ("rate: 1\nlevel: [\n", "invalid_syntax log.yaml:3")],
 )
 def test_errors_in_the_log_settings(tmp_path, text, message):
     (tmp_path / "log.yaml").write_text(text)

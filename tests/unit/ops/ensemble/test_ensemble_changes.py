@@ -155,7 +155,7 @@ def replace_3(text: str) -> MembershipChange:
         (lambda: line("4=h4:2888"), "invalid_membership", ["h4:2888"]),
         (lambda: add("3=h4:2888:3888"), "member_exists", ["zkd ensemble replace 3"]),
         (lambda: add("4=h3:2888:3888"), "invalid_membership", [3, 4, "h3"]),
-        (lambda: add("4=h4:2181:3888"), "duplicate_port", [2181]),
+        (lambda: add("4=h4:2181:3888"), "port_in_use", [2181]),
         (lambda: add("4=a:1:2", "4=b:1:2"), "duplicate_name", [4]),
         (lambda: add("4=h4:2888:3888", group=1), "conflicting_keys", ["--group"]),
         (lambda: changes.remove(THREE, [3, 3]), "duplicate_name", [3]),

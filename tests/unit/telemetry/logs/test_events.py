@@ -18,7 +18,6 @@ from zkd.telemetry.logs.event_feed import KINDS, Feed
 from zkd.telemetry.logs.event_file import FILE_NAME, EventFileWriter, Queue
 from zkd.telemetry.status import events as timeline
 from zkd.telemetry.status.events import _UNCLEAN, parse_events, read_events, text_without_paths
-from zkd.zab.faults import PEER_CLOSED
 
 INFO = 20
 
@@ -55,20 +54,24 @@ def test_an_election_has_its_cause_leader_epoch_and_duration() -> None:
 
 
 @pytest.mark.parametrize(
-    ("role", "reason", "cause"),
+    ("role", "code", "reason", "cause"),
     [
-        ("following", "[Errno 104] Connection reset by peer", "server 3"),
-        ("following", PEER_CLOSED, "server 3"),
-        ("following", "[Errno 110] Connection timed out", "server 3"),
-        ("observing", "[Errno 32] Broken pipe", ""),
-        ("following", "any other reason", "any other reason"),
+        ("following", "", "[Errno 104] Connection reset by peer", "server 3"),
+        ("following", "", "the peer has closed the connection", "server 3"),  # zkd 1.1
+        ("following", "connection_lost", "any words", "server 3"),
+        ("following", "unreachable", "any words", "server 3"),
+        ("following", "", "[Errno 110] Connection timed out", "server 3"),
+        ("observing", "", "[Errno 32] Broken pipe", ""),
+        ("following", "", "any other reason", "any other reason"),
     ],
 )
-def test_a_lost_connection_names_its_other_end(role: str, reason: str, cause: str) -> None:
+def test_a_lost_connection_names_its_other_end(
+    role: str, code: str, reason: str, cause: str
+) -> None:
     lines = lines_of(
         (10, "member.role", {"role": role, "leader": 3}),
         (20, "member.serving", {"role": role, "epoch": 1}),
-        (5000, "member.role_over", {"reason": reason}),
+        (5000, "member.role_over", {"reason": reason, "code": code}),
         (5300, "member.role", {"role": role, "leader": 2}),
         (5400, "member.serving", {"role": role, "epoch": 2}),
     )

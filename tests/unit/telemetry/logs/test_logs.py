@@ -555,7 +555,7 @@ def test_a_file_that_is_wrong_is_refused(content: Any, fault: str) -> None:
 def test_files_that_cannot_be_used(tmp_path: Path) -> None:
     with raises("not_found", "none.yaml"):
         logs.setup(tmp_path / "none.yaml")
-    with raises("invalid_yaml"):
+    with raises("invalid_syntax"):
         configure(tmp_path, "a: [\n")
     with raises("system_error", "/dev/null/x"):
         configure(tmp_path, "outputs: [{to: file, path: /dev/null/x}]\n")

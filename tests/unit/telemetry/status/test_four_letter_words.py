@@ -465,6 +465,7 @@ def test_without_storage_sizes_are_unknown(config: configuration.Config) -> None
 def test_a_silent_peer_means_not_serving(config: configuration.Config) -> None:
     assert lines("srvr", gathered(peer=None, missing=("peer",)), config) == [
         "This ZooKeeper instance is not currently serving requests",
+        "Missing process: peer",
         "peer did not answer in time",
     ]
 

@@ -70,7 +70,7 @@ def begin(
     ports = [choices.client_port, choices.metrics_port, choices.admin_port]
     ports += [choices.quorum_port, choices.election_port]
     if twice := next((port for port in ports if ports.count(port) > 1), None):
-        raise OperatorError(f"port {twice} is specified for two purposes", code="duplicate_port")
+        raise OperatorError(f"port {twice} is specified for two purposes", code="port_in_use")
     for key, value in choices.settings.items():
         if not (key + value).isprintable():
             raise OperatorError("specify KEY=VALUE on one line", "--set", code="invalid_syntax")

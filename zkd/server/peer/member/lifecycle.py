@@ -355,8 +355,10 @@ class Lifecycle:
     def _warned(self, output: o.Warned) -> None:
         write = self._log.debug if self.conflict.repeats else self._log.warning
         write("quorum.warning", what=output.text)
-        if output.role_over is not None and not self.conflict.repeats:
-            logs.note("warning", "member.role_over", reason=output.role_over)
+        if output.role_over is not None:
+            code = self._network.links.take_loss()
+            if not self.conflict.repeats:
+                logs.note("warning", "member.role_over", reason=output.role_over, code=code)
 
 
 class Roles:

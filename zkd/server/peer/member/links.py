@@ -71,6 +71,7 @@ class QuorumLinks:
         self._last_number = 0
         self.role_number = 0
         """The number of roles that have ended, by which a task detects the end of its role."""
+        self._loss = ""
         self._observer_master = False
         self._unflushed: list[Link] = []
         self._held: dict[int, list[list[Packet]]] = {}
@@ -106,7 +107,15 @@ class QuorumLinks:
         number = self._numbers.pop(link, None)
         if number is not None:
             del self.by_number[number]
+            core = self._driver.core
+            if core is not None and isinstance(core.role, Learner) and core.role.conn == number:
+                self._loss = link.loss
             self._driver.feed(i.Disconnected(number, reason))
+
+    def take_loss(self) -> str:
+        """Return `Link.loss` of the link whose end has just ended a learner's role, or ""."""
+        loss, self._loss = self._loss, ""
+        return loss
 
     def close(self, output: o.Close, *, logged: bool = False) -> None:
         """Close a connection as the Zab core asks. `logged`: the reason was already logged."""

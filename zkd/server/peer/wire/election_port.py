@@ -21,9 +21,9 @@ from dataclasses import replace
 from typing import Protocol
 
 from zkd.base.addresses import is_loopback
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError
 from zkd.base.jute import election
-from zkd.base.system.network import show
+from zkd.base.system.network import bind_code, show
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.duplicates import Duplicates
 from zkd.server.peer.wire.election_connection import (
@@ -95,7 +95,7 @@ class ElectionNet:
                         f"cannot bind the election port: {e.strerror}",
                         ", ".join(map(show, settings.addresses)),
                         "check that the address belongs to this machine and that the port is free",
-                        code=system_code(e),
+                        code=bind_code(e),
                     ) from e
             await asyncio.sleep(sockets.BIND_PAUSE_S)
         self._acceptor = sockets.Acceptor(self.loop, socks, settings.options, self._accepted)

@@ -27,6 +27,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, PacketDecoder
+from zkd.base.system.network import loss_code
 from zkd.server.peer.wire.compression import Inflater
 from zkd.server.peer.wire.link_writer import (
     HIGH_WATER,
@@ -157,6 +158,8 @@ class Link(asyncio.Protocol):
         """A future that completes when the connection is closed."""
         self.closed = False
         self.reason = ""
+        self.loss = ""
+        """The code of `reason` if the other server or the network has ended the link."""
         """The first reason that was given for ending the link."""
         self.failure: Exception | None = None
         """The error that ended the connection while a DIFF or a snapshot was being sent."""
@@ -472,10 +475,12 @@ class Link(asyncio.Protocol):
         self.abort(reason)
 
     def eof_received(self) -> None:
-        self.reason = self.reason or PEER_CLOSED
+        if not self.reason:
+            self.reason, self.loss = PEER_CLOSED, loss_code(None)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.reason = self.reason or (str(exc) if exc else CLOSED)
+        if not self.reason:
+            self.reason, self.loss = str(exc) if exc else CLOSED, loss_code(exc)
         self._end()
         if self.writer.producing is not None:
             self.writer.producing.cancel()

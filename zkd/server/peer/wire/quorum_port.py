@@ -16,11 +16,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.election import ANONYMOUS
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
-from zkd.base.system.network import show
+from zkd.base.system.network import bind_code, show
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.duplicates import Replacements, fit
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkEvents
@@ -98,7 +98,7 @@ class LearnerListener:
                 f"cannot bind the quorum port: {e.strerror}",
                 ", ".join(map(show, addresses)),
                 "check that the address belongs to this machine and that the port is free",
-                code=system_code(e),
+                code=bind_code(e),
             ) from e
         self._acceptor = sockets.Acceptor(self.loop, socks, self.settings.options, self._accepted)
 

@@ -42,6 +42,7 @@ def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLo
             await until(lambda: pair.at_learner.closed and pair.at_leader.closed)
             assert pair.at_leader.closed == ["enough"]
             assert pair.at_learner.closed == [PEER_CLOSED]
+            assert (pair.leader.loss, pair.learner.loss) == ("", "connection_lost")
             pair.leader.send(b"nobody reads it")
             assert pair.leader.writer.queued_bytes == 0
             assert not pair.listener.links
