@@ -147,7 +147,8 @@ def _is_keyed(found: dict[str, Any]) -> bool:
     return all(re.fullmatch(r"-?\d+|/.*", name) for name in found)
 
 
-LATE = b"did not respond within a second"
+LATE = re.compile(rb"\bfrontend \d")
+"""An error with status 503 names a front-end only if that process was late."""
 
 
 @dataclass(frozen=True)
@@ -178,7 +179,7 @@ class Api:
         url = f"/api/v1{route}?{urlencode(query)}"
         for _ in range(TIMES if method == "GET" else 1):
             answer = ask(self.port, url, method=method, body=content, headers=headers)
-            if answer.status != 503 or LATE not in answer.body:
+            if answer.status != 503 or not LATE.search(answer.body):
                 break
         return answer
 

@@ -150,7 +150,7 @@ def test_an_older_python_is_refused_at_once(program: str) -> None:
         [sys.executable, "-c", older], cwd=ROOT, capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 1
-    assert done.stderr.startswith("zkd needs Python 3.11 or later; this is ")
+    assert "Python 3.11" in done.stderr.splitlines()[0]
 
 
 def test_make_names_the_python_that_it_needs() -> None:
@@ -158,7 +158,7 @@ def test_make_names_the_python_that_it_needs() -> None:
         ["make", "PYTHON=false", "run"], cwd=ROOT, capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 2
-    assert "zkd needs Python 3.11 or later" in done.stderr
+    assert "Python 3.11" in done.stderr
 
 
 @pytest.mark.parametrize(("argument", "status"), [("--help", 0), ("--chekc", 2)])

@@ -98,7 +98,8 @@ def probe_back_ends(config: Config) -> Iterator[Finding]:
             if not faults:
                 yield Finding(Level.NOTE, key, "the back end accepts the settings", key)
     if not probing:
-        yield Finding(Level.WARNING, "authProvider", "no auth plugin has a back end to ask")
+        what = "no auth plugin has a back end to ask"
+        yield Finding(Level.WARNING, "authProvider", what, code="not_checked")
 
 
 def _probe(provider: AuthProvider) -> list[str]:

@@ -22,7 +22,7 @@ from zkd.plugins.api import (
 from zkd_auth_oidc.back_channel import BackChannel
 from zkd_auth_oidc.issuer import Issuer
 from zkd_auth_oidc.options import Options, read_options
-from zkd_auth_oidc.published import faults
+from zkd_auth_oidc.published import WITHDRAWN, faults
 from zkd_auth_oidc.sign_in import Attempt, Grant, SignIns
 from zkd_auth_oidc.tokens import GROUP, SCHEME, Key, Token, identities, is_name, read_token
 
@@ -55,7 +55,7 @@ class OidcProvider(AuthProvider):
             return replace(login, recheck_s=self._issuer.options.refresh_s)
         with self._counting:
             self._revoked += 1
-        raise AuthFailed("the provider has withdrawn the token's key")
+        raise AuthFailed(WITHDRAWN)
 
     def begin_sign_in(self, return_url: str, state: str) -> Redirect:
         return self._sign_ins.begin(return_url, state)

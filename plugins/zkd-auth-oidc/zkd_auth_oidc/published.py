@@ -16,6 +16,7 @@ from zkd_auth_oidc.tokens import RSA_BITS_MIN, Key, read_key
 KEY_SET: Final = f"application/jwk-set+json, {web.JSON}"
 """Kubernetes offers only the first type (RFC 7517, 8.5), most providers only the second."""
 PREFIX: Final = "plugin.auth.oidc."
+WITHDRAWN: Final = "the provider has withdrawn the token's key"
 NO_KEY: Final = (
     "the OIDC provider publishes no usable signing key, so no token logs in; let it sign with RSA "
     f"of at least {RSA_BITS_MIN} bits, ECDSA or EdDSA"

@@ -21,7 +21,7 @@ from urllib.parse import urlencode
 from zkd.plugins.api import AuthFailed, Expired, Login, Redirect, Unavailable
 from zkd_auth_oidc.back_channel import BackChannel
 from zkd_auth_oidc.issuer import Issuer
-from zkd_auth_oidc.published import PREFIX, endpoint
+from zkd_auth_oidc.published import PREFIX, WITHDRAWN, endpoint
 from zkd_auth_oidc.tokens import Key, claim, identities, read_token
 
 RENEW_WITHIN_S: Final = 300.0
@@ -94,7 +94,7 @@ class SignIns:
         """Return the login of a browser that has come back."""
         issuer = self._issuer.options.issuer
         if query.get("iss", issuer) != issuer:  # RFC 9207
-            raise AuthFailed("the browser has come back from another provider")
+            raise AuthFailed("the browser has come back from another provider (iss)")
         if "error" in query or not query.get("code"):
             raise AuthFailed(f"the provider refused the sign-in: {query.get('error')!r:.80}")
         form = {
@@ -129,7 +129,7 @@ class SignIns:
                 except (Unavailable, Expired) as error:  # Expired: a key that is published late
                     log.warning("cannot renew a sign-in to the console: %s", error)
                     if is_withdrawn:
-                        raise AuthFailed("the provider has withdrawn the token's key") from None
+                        raise AuthFailed(WITHDRAWN) from None
                     raise Unavailable(str(error)) from None
                 except AuthFailed as error:
                     log.warning("a sign-in to the console ends: %s", error)

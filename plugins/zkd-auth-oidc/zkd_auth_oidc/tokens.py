@@ -156,7 +156,9 @@ def read_token(
         raise AuthFailed(f"the token's claim aud does not contain {' or '.join(audiences)}")
     if _time(claims.get("nbf", 0), "nbf") > now + leeway_s:
         # This server's clock may be wrong, so the client should try another server, or try later.
-        raise Unavailable("the token is not valid yet: compare the clocks of server and provider")
+        raise Unavailable(
+            "the token is not valid yet (nbf): compare the clocks of server and provider"
+        )
     return Token(data, key_id, claims, expires_at)
 
 
@@ -169,7 +171,7 @@ def _check_purpose(header: Mapping[str, Any], claims: Mapping[str, Any]) -> None
     if name is None or (name.endswith("+jwt") and name not in LOGIN_TYPES):
         raise AuthFailed("the token's typ says that it is neither an access token nor an ID token")
     if isinstance(events := claims.get("events"), dict) and LOGOUT_EVENT in events:
-        raise AuthFailed("the token is a logout token")
+        raise AuthFailed("the token's claim events marks it as a logout token")
 
 
 def _time(value: object, name: str) -> float:

@@ -18,6 +18,7 @@ from urllib.parse import urlencode, urlsplit
 from zkd.plugins.api import Unavailable
 from zkd_auth_oidc.connecting import connect, left_s
 
+TIMED_OUT: Final = "timed out"
 ANSWER_BYTES_MAX: Final = 1 << 20
 JSON: Final = "application/json"
 
@@ -138,8 +139,8 @@ def exchange(
             "plugin.auth.oidc.caFile and the host name"
         ) from None
     except (OSError, ValueError, http.client.HTTPException) as error:
-        late = time.monotonic() >= deadline
-        raise Unavailable(f"{url}: {'timed out' if late else repr(error)[:300]}") from None
+        reason = TIMED_OUT if time.monotonic() >= deadline else repr(error)[:300]
+        raise Unavailable(f"{url}: {reason}") from None
     if len(body) > ANSWER_BYTES_MAX:
         raise Unavailable(f"{url}: the answer has more than {ANSWER_BYTES_MAX} bytes")
     return response.status, response.headers, body

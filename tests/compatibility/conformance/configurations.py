@@ -254,17 +254,17 @@ REASONS: tuple[tuple[str, str, str], ...] = (
     ),
     (
         "start",
-        "no client port is set",
+        r"\bclientPort: missing_key",
         "Apache ZooKeeper runs, and no client can reach it",
     ),
     (
         "start",
-        "authProvider.* cannot be loaded",
+        r"authProvider\S*: unsupported",
         "without the class Apache ZooKeeper runs without its scheme; zkd cannot have the class",
     ),
     (
         "start",
-        r"data(Log)?Dir: the path is empty",
+        r"data(Log)?Dir: invalid_value",
         "Apache ZooKeeper takes /version-2 for it, which only root can write",
     ),
     (
@@ -288,7 +288,8 @@ REASONS: tuple[tuple[str, str, str], ...] = (
         "Apache ZooKeeper runs, and never serves a client",
     ),
 )
-"""Differences that stay: the key, a pattern of zkd's value or of the refusal, and why."""
+"""Differences that stay: the key, a pattern of zkd's value or of the refusal, and why. zkd's
+refusal has the form `KEY: CODE`."""
 
 
 def _reason(key: str, ours: str, findings: Iterable[Finding] = ()) -> str:
@@ -359,7 +360,8 @@ def _differences(theirs: Outcome, ours: Examination) -> Iterator[Difference]:
         why = "; ".join(finding.what for finding in ours.errors)
         refused = f"refuses it ({theirs.refusal})" if theirs.refusal else "starts"
         told = f"refuses it ({why})" if why else "starts"
-        yield Difference("start", refused, told, _reason("start", why or theirs.refusal))
+        codes = "; ".join(f"{finding.key}: {finding.code}" for finding in ours.errors)
+        yield Difference("start", refused, told, _reason("start", codes or theirs.refusal))
         return
     for value in VALUES:
         if value.member not in theirs.values:

@@ -63,9 +63,11 @@ def test_the_length_of_a_snappy_block_reserves_no_memory(tmp_path: Path) -> None
         tracemalloc.stop()
 
 
-@pytest.mark.parametrize("byte", [b"\x80", b"\xff"])
-def test_the_size_in_a_snappy_block_has_an_end(byte: bytes) -> None:
-    with pytest.raises(snappy.SnappyError, match="size"):
+@pytest.mark.parametrize(
+    ("byte", "fact"), [(b"\x80", snappy.LENGTH_BYTES_MAX), (b"\xff", 2**35 - 1)]
+)
+def test_the_size_in_a_snappy_block_has_an_end(byte: bytes, fact: int) -> None:
+    with raises(snappy.SnappyError, fact):
         snappy.decode_block(byte * 3000 + b"\0")
 
 
@@ -73,6 +75,6 @@ def test_the_limit_of_acls_holds_within_one_list(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(snapshot_file, "ACLS_MAX", 1000)
     one_list = b"\0\0\0\1" + bytes(8) + acls.encode([(1, "world", "anyone")] * 1000)
     source = snapshot_file.SummingReader(io.BytesIO(one_list), "snapshot")
-    with pytest.raises(snapshot_file.FormatError, match=r"1000 bytes.*ACL"):
+    with raises(snapshot_file.FormatError, 1000, "ACL"):
         snapshot_file.read_acls(source)
     assert source.offset < 1100

@@ -13,7 +13,7 @@ _REFUSALS = {"disk-fails": -3, "disk-full": NO_SPACE}
 _STALLED = r"member\.disk_stalled"
 _REFUSED = r"process\.died name=(storage|peer) status=2 "
 """The line before this one has the reason, which must be explained too."""
-_NO_SPACE = rf"log\.full|log\.not_accepting|disk is full|No space left|{_REFUSED}"
+_NO_SPACE = rf"log\.full|log\.not_accepting|code=disk_full|disk is full|No space left|{_REFUSED}"
 _EXPLAINED = {
     "disk-full": _NO_SPACE,
     "disk-slow": _STALLED,

@@ -230,7 +230,7 @@ def test_verify_finds_a_transaction_that_gives_another_tree(backups: Backups) ->
     wrong = Segment(segment.after, segment.content.replace(b"right", b"wrong"), segment.lengths)
     put_segment(timeline.store, timeline.name, wrong)
     status, printed = backups.run("verify")
-    assert (status, "digest" in printed) == (1, True), printed
+    assert_fails((status, printed), "digest_mismatch", status=1)
 
 
 def test_transactions_that_the_server_no_longer_has_leave_a_gap_and_a_snapshot(

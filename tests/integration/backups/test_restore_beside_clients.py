@@ -17,6 +17,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 import zkd.testing
 from tests.harness import wire
+from tests.harness.errors import assert_fails
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.ops.restore.live import LiveRestore
@@ -198,6 +199,6 @@ def test_znodes_below_a_present_ephemeral_are_not_reported_as_created(
     client.delete("/held", recursive=True)
     client.create("/held", ephemeral=True)
     status, printed = run_zkd(*restore(server, "/held/child", zxid))
-    assert (status, "ephemeral" in printed) == (2, True)
+    assert_fails((status, printed), "ephemeral_znode", "/held")
     done = json.loads(run_zkd(*restore(server, "/held", zxid), "--only-missing", "--json")[1])
     assert (done["created"], len(done["ephemerals_kept"])) == (0, 1)

@@ -18,7 +18,6 @@ from tests.harness.errors import assert_error, raises
 from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
 from zkd.cli import main, snapshot
 from zkd.config import Config
 from zkd.ops.snapshots.taking import Taken
@@ -287,7 +286,7 @@ def test_the_one_just_taken_stays_beside_those_of_an_earlier_server() -> None:
 
 def test_a_file_is_never_overwritten(server: Server, tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("mine")
-    with pytest.raises(OperatorError, match="exists"):
+    with raises("file_exists", tmp_path / "mine"):
         take(server, tmp_path / "mine")
     with raises("not_found"):
         take(server, tmp_path / "no" / "folder")
@@ -301,7 +300,7 @@ def test_a_damaged_snapshot_is_not_taken_for_one(tmp_path: Path) -> None:
         path = take(running).path
         whole = path.read_bytes()
         path.write_bytes(whole.replace(b"a" * 100, b"b" * 100, 1))
-        with pytest.raises(OperatorError, match="damaged"):
+        with raises("snapshot_damaged"):
             take(running)
 
 

@@ -213,8 +213,7 @@ def test_a_new_machine_gets_the_number_of_a_lost_one(
         file = tmp_path / "new.cfg"
         old, found.hosts[lost] = found.line(lost), "127.0.0.2"
         replace = ("replace", lost, found.line(lost), *here)
-        status, text = zkd(*replace)
-        assert (status, "add --write FILE" in text) == (2, True), text
+        assert_fails(zkd(*replace), "member_exists", "--write")
         assert_fails(zkd(*replace, "--write", file), "server_running", status=1)
         found.servers.pop(lost).kill()
         found.leader()

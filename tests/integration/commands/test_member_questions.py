@@ -19,11 +19,12 @@ from tests.harness import admin
 from tests.harness.admin import Api
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
-from tests.harness.errors import codes_in
+from tests.harness.errors import codes_in, raises
 from tests.harness.process_tree import still
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.base.errors import OperatorError
+from zkd.base.jute.member_questions import QUESTION_BYTES_MAX
 from zkd.config import load
 from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.processes import folder_of_server
@@ -76,7 +77,7 @@ def test_every_member_gets_all_answers(servers: dict[int, Server]) -> None:
     assert asked(servers[1], only=[2, 9]) == Replies(1, {2: 2})
     assert asked(servers[1], only=[1]) == Replies(1, {1: 1})
     assert reasons(asked(servers[1], "of a later release")) == dict.fromkeys(ALL, "older")
-    with pytest.raises(OperatorError, match="limit"):
+    with raises(OperatorError, QUESTION_BYTES_MAX):
         asked(servers[1], "id", "a" * (1 << 20))
     for server in servers.values():
         assert "election.refused" not in server.log.read_text()

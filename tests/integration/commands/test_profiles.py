@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import datetime
 import json
-import re
 import subprocess
 import tarfile
 import time
@@ -16,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.certificates import Authority
-from tests.harness.errors import assert_error
+from tests.harness.errors import assert_error, assert_facts
 from tests.harness.waiting import until
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
@@ -154,7 +153,7 @@ def test_a_certificate_for_another_host_is_refused(
     words = [*command, f"127.0.0.1:{closed.port}", "--profile", closed.profile]
     assert cli.main([*words, *rest]) != 0
     told = "".join(capsys.readouterr())
-    assert re.search(r"certificate .*localhost, not .*127\.0\.0\.1", told)
+    assert_facts(told, "certificate", "localhost", "127.0.0.1")
     assert "waiting" not in told
     assert cli.main([*words, "--no-hostname-verification", *rest]) == 0
 

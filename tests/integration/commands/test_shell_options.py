@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
+from tests.harness.errors import assert_facts
 from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.integration.commands.shells import WITHIN_S, Run, Target, connected
@@ -51,8 +52,9 @@ def test_the_longest_data_is_stored_and_longer_data_is_refused(
     file.write_bytes(bytes(room + 1))
     for source in (str(file), "/dev/zero"):
         status, _, error = run("set", root, "--file", source)
-        assert (status, f"jute.maxbuffer (1048575) leaves {room} bytes" in error) == (1, True)
-    assert "jute.maxbuffer (99)" in run("create", "/a", f"--file={file}", "--max-request=99")[2]
+        assert status == 1
+        assert_facts(error, "jute.maxbuffer", 1048575, room)
+    assert_facts(run("create", "/a", f"--file={file}", "--max-request=99")[2], "jute.maxbuffer", 99)
 
 
 def test_wrong_uses_change_nothing(run: Run, root: str, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.apache import Apache
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
-from tests.harness.errors import assert_error
+from tests.harness.errors import assert_error, assert_facts
 from tests.harness.secured import tls_server
 from tests.harness.servers import free_port
 from tests.harness.words import again
@@ -66,6 +66,6 @@ def test_a_server_that_speaks_tls_alone_is_asked_by_tls(
         assert cli.main(["status", "-s", one.hosts, "--json", *files]) == 0
         assert json.loads(capsys.readouterr().out)["servers"][0]["mode"] == "standalone"
         assert cli.main(["status", "-s", one.hosts, "-t", "0.5"]) == 1
-        assert "specify --profile, or --ca" in " ".join(capsys.readouterr().out.split())
+        assert_facts(capsys.readouterr().out, "TLS", "--profile", "--ca")
         assert cli.main(["status", "-s", one.hosts, "--ca", str(tmp_path / "none")]) == 2
         assert_error(capsys.readouterr().err, "invalid_store")

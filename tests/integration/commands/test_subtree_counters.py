@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from tests.harness.admin import ON, Api, port_of
-from tests.harness.errors import assert_fails
+from tests.harness.errors import assert_facts, assert_fails
 from tests.integration.conftest import RunZkd
 from zkd.ops.client.subtree import counters, exporting, importing, lines
 from zkd.ops.client.target import Target
@@ -184,7 +184,7 @@ def test_a_huge_counter_is_refused_before_any_write(
     ):
         status, text = run_zkd(*command)
         assert (status, client.exists(top)) == (2, None)
-        assert "requires 2,000,000,000 creates" in text
+        assert_facts(text, "2,000,000,000", "--counters")
         assert "/locks" in text
         assert run_zkd(*command, "--counters", "reset")[0] == 0
         assert client.exists(f"{top}/locks").cversion == 0

@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
+from tests.harness.errors import assert_facts
 from tests.harness.waiting import WITHIN_S
 
 FLAGS = [
@@ -68,6 +69,16 @@ class Tab:
     def shows(self, *texts: str) -> None:
         for text in texts:
             expect(self.main).to_contain_text(text)
+
+    @contextlib.contextmanager
+    def refused(self, code: str, *facts: object) -> Iterator[None]:
+        """Asserts that the API answers the block with this error, and that the page shows it."""
+        with self.page.expect_response(lambda response: response.status >= 400) as expected:
+            yield
+        answer = expected.value.json()
+        assert answer["code"] == code, answer
+        assert_facts(answer["error"], *facts)
+        self.shows(answer["error"].replace("`", ""))
 
     def loaded(self) -> None:
         expect(self.page.locator("h1")).to_be_visible()

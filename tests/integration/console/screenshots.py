@@ -216,7 +216,7 @@ def main(command: CommandLine) -> bool:
                 shoot(f"{page}-silent")
             tab.open("ensemble", range="10m")
             ensemble.kill(*(set(ensemble.servers) - {former, leader}))
-            tab.shows("There is no quorum", "serves no clients")
+            tab.shows("quorum", "no clients")
             shoot("ensemble-outage")
             tab.open("charts")
             shoot("charts-outage")

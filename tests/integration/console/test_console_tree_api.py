@@ -11,6 +11,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 from tests.harness.admin import ON, Answer, Api, interrupted, port_of
 from tests.harness.commands import zkd_process
+from tests.harness.errors import assert_facts
 from tests.harness.monitoring import audited
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
@@ -252,7 +253,7 @@ def test_a_copy_and_a_deletion_end_with_their_login(
         lambda browser, _: browser.send("POST", "/subtree/copy", {"to": "/ended"}, path="/ending")
     )
     assert (answer.get("code"), alice.exists("/ended").numChildren) == ("login_required", BATCH - 1)
-    assert f"{BATCH} of {BATCH + 1} writes" in answer["error"]
+    assert_facts(answer["error"], BATCH, BATCH + 1)
     answer = signed_out_during(lambda browser, zxid: delete_all(browser, "/ending", zxid))
     assert answer.get("code") == "login_required"
     assert alice.exists("/ending")

@@ -43,9 +43,8 @@ def test_a_million_children_are_paged_filtered_and_searched() -> None:
             with timed("the first page by descending name"):
                 tab.button("Sort by name, ascending").click()
                 expect(entries.first).to_contain_text("job-0999999")
-            with timed("refuse to sort them by time"):
+            with timed("refuse to sort them by time"), tab.refused("too_large", "100,000"):
                 tab.button("Sort by time").click()
-                tab.shows("at most 100,000 children")
             with timed("sort 100,000 of them by time"):
                 tab.page.get_by_role("searchbox", name="Names that start").fill("job-05")
                 expect(entries.first).to_contain_text("job-0599999")

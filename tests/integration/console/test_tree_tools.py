@@ -15,7 +15,9 @@ from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
+from zkd.base.jute.protocol import Perm
 from zkd.ops.client.subtree import lines
+from zkd.server.admin.console.acl_routes import LOSSES
 
 pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
 
@@ -88,8 +90,8 @@ def test_a_lockout_is_announced_and_can_be_repaired(tab: Tab, alice: KazooClient
     tab.open("tree", path="/own", tab="details")
     tab.button("Edit ACL").click()
     entry(tab, 1).get_by_label("read").uncheck()
-    tab.button("Save").click()
-    tab.shows("you can no longer read this znode")
+    with tab.refused("lockout", LOSSES[Perm.READ]):
+        tab.button("Save").click()
     assert alice.get_acls("/own")[0] == [ALICE]
     tab.button("Save anyway").click()
     tab.shows("Access denied")
@@ -174,8 +176,9 @@ def test_a_subtree_is_exported_duplicated_and_deleted(tab: Tab, alice: KazooClie
     alice.create("/old/app/late")
     field.fill("app")
     expect(in_dialog(tab, "Delete subtree")).to_be_enabled()
-    field.press("Enter")
-    tab.shows("/old/app/late was created after the plan was made", "This deletes 4 znodes")
+    with tab.refused("bad_version", "/old/app/late"):
+        field.press("Enter")
+    tab.shows("This deletes 4 znodes")
     field.fill("app")
     in_dialog(tab, "Delete subtree").click()
     expect(tab.page.locator(".znode-head h2").first).to_contain_text("old")

@@ -156,8 +156,8 @@ def test_a_version_is_restored_only_as_its_plan_showed(
         expect(tab.page.locator(".plan")).to_contain_text("/flag data and ACL")
         tab.shows("world:anyone gains read")
         client.set("/flag", b"third")
-        tab.button("Restore").click()
-        tab.shows("The tree has changed since this plan was made")
+        with tab.refused("bad_version"):
+            tab.button("Restore").click()
         assert client.get("/flag")[0] == b"third"
         tab.button("Restore").click()
         tab.shows("/flag: 1 changed.")

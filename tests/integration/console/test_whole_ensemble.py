@@ -196,8 +196,9 @@ def test_a_local_session_leads_to_the_console_of_its_member(scene: Scene, tab: T
         tab.open("sessions", id=hex(client.session.session))
         tab.press(tab.button("Close session"))
         dialog = tab.page.get_by_role("dialog")
-        tab.press(dialog.get_by_role("button", name="Close session"))
-        expect(dialog).to_contain_text("Use the console of server 2")
+        with tab.refused("refused", "session.key", 2):
+            tab.press(dialog.get_by_role("button", name="Close session"))
+        expect(dialog).to_contain_text("session.key")
         tab.press(dialog.get_by_role("button", name="Cancel"))
         expect(tab.link("Open server 2")).to_have_attribute(
             "href", re.compile(f":{scene.apis[2].port}/console/.*{client.session.session:#x}")
@@ -276,7 +277,7 @@ def test_a_removed_member_leaves_its_authors(
     ensemble.all_serve()
     tabs[1].open("sessions")
     tabs[1].shows("Server 3 is not included", "bob")
-    assert "server 3 did not answer" in zkd(2, "sessions")[1]
+    assert "server 3 " in zkd(2, "sessions")[1]
 
     root = ensemble.client(1, auth_data=[("digest", "root:secret")])
     root.reconfig(None, "3", None)

@@ -102,7 +102,8 @@ async def moved(members: AsyncEnsemble, to: int, *, asked: int) -> Result:
     end = time.monotonic() + WITHIN_S
     while True:
         done = await move(members, to, asked=asked)
-        if "does not respond" not in str(done.exception) or time.monotonic() > end:
+        what = getattr(done.exception, "what", "")  # no other refusal names the server and zkd
+        if not (str(to) in what and "zkd" in what) or time.monotonic() > end:
             return done
 
 

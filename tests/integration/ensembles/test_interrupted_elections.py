@@ -19,11 +19,11 @@ import pytest
 
 from tests.harness import process_tree, wire
 from tests.harness.ensemble import Ensemble, lines, member
+from tests.harness.errors import raises
 from tests.harness.proxy import Link, Proxy
 from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import metric
 from zkd.base.bus.queries import MoveLeader
-from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder, name
 from zkd.config import Config, load
 from zkd.ops.local.leadership import move_leader
@@ -198,7 +198,7 @@ def test_a_successor_whose_quorum_port_is_blocked_costs_no_role() -> None:
         successor = leader % 3 + 1
         members.taps.blocked.add(successor)
         ends = {sid: len(one.log.read_text()) for sid, one in members.servers.items()}
-        with pytest.raises(OperatorError, match=f"majority .*quorum port .*server {successor}"):
+        with raises("move_refused", f"server.{successor}", "majority", "quorum port"):
             move(members, successor)
         for sid, end in ends.items():
             assert "member.role" not in members.servers[sid].log.read_text()[end:]

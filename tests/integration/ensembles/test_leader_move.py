@@ -10,6 +10,7 @@ import pytest
 
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import assert_facts, matches
 from tests.harness.waiting import until
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, move, moved, quickest, same_trees
@@ -68,7 +69,8 @@ async def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) ->
         async with clients(members) as load:
             await load.served()
             done = await move(members, 3, asked=2)
-            assert "it runs zkd" in str(done.exception)
+            assert matches(done.exception, "move_refused", "server.3")
+            assert_facts(done.exception.what, 3, "zkd")
             assert await members.leader() == 2
             load.note("1 shall lead")
             assert (await moved(members, 1, asked=2)).exit_code == 0

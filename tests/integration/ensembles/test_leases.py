@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import threading
 import time
 
@@ -174,7 +175,7 @@ def test_a_session_lives_behind_a_saturated_line(direction: str) -> None:
             writer.begin(wire.CREATE, wire.create(f"/{n}", bytes(1_000_000), wire.OPEN, 0))
         if not upwards:
             until(lambda: ask_all(port_of(observer), "/readyz").status == 503)
-            assert b"behind its leader" in ask_all(port_of(observer), "/readyz").body
+            assert re.search(r"\d s\b", ask_all(port_of(observer), "/readyz").json["checks"]["lag"])
             assert metric(observer.port, "zkd_replication_lag_seconds") >= 3
         if direction == "to the observer":
             assert metric(leader.port, "4_zkd_follower_lag_txns") >= 1

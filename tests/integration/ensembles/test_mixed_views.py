@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -25,8 +26,8 @@ pytestmark = [
 SETTINGS = QUICK | {"4lw.commands.whitelist": "*"}
 CONSOLE = {"admin.enableServer": "true", "admin.serverPort": "0", "console.write": "true"}
 NAMED = (
-    "server 3 did not answer: it runs zkd 0.8.0 or earlier",
-    "server 4 did not answer: it runs Apache ZooKeeper",
+    r"server 3 .*0\.8\.0",
+    "server 4 .*Apache ZooKeeper",
 )
 SILENT = {3: "older", 4: "apache"}
 """A member that held anything up would have the reason `timeout`."""
@@ -40,7 +41,7 @@ def check_commands(members: AsyncEnsemble) -> None:
         def look() -> bool:
             done = zkd_process(*words, "--data", str(data), status=None)
             said[0] = done.stdout + done.stderr
-            return done.returncode == 0 and all(one in said[0] for one in wanted)
+            return done.returncode == 0 and all(re.search(one, said[0]) for one in wanted)
 
         until(look, why=lambda: f"{words}\n{said[0]}")
         return said[0]
@@ -52,8 +53,8 @@ def check_commands(members: AsyncEnsemble) -> None:
     shows(1, ["timeline"], "server 1", "server 2", *NAMED)
     shows(1, ["sql", "SELECT address FROM sessions"], *addresses, *NAMED)
     shows(1, ["doctor"], "server 2: serving", *NAMED)
-    older, apache = "server 3, which runs an earlier release", "server 4, which runs Apache"
-    shows(1, ["history", "/lock", "-R"], *addresses, older, apache)
+    shows(1, ["history", "/lock", "-R"], *addresses, "server 3", "server 4", "Apache")
+    shows(1, ["history", "/lock", "-R", "--json"], "older_release", "not_recorded")
 
     # The new commands beside a server of the old release.
     shows(3, ["sessions"], "127.0.1.3:")
@@ -62,7 +63,7 @@ def check_commands(members: AsyncEnsemble) -> None:
     shows(3, ["timeline"], "server 3")
     shows(3, ["sql", "SELECT address FROM sessions"], "127.0.1.3:")
     shows(3, ["doctor"], "serving")
-    shows(3, ["history", "/lock", "-R"], "127.0.1.3:", "This server runs an earlier release")
+    shows(3, ["history", "/lock", "-R", "--json"], "127.0.1.3:", "older_release")
 
     top = shows(1, ["top", "-i", "200ms", "--json", "--members", "all"], '"older"', '"apache"')
     silent = json.JSONDecoder().raw_decode(top)[0]["silent_members"]

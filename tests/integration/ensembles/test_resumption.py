@@ -547,9 +547,9 @@ def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
         until(lambda: inquire(f"127.0.0.1:{port}", 30).hindrance.code == "data_too_old")
         assert metric(port, "zkd_accepting_writes") == 0
         assert "observer.maxStaleness" in CliRunner().invoke(doctor, [f"127.0.0.1:{port}"]).output
-        readiness = ask_all(port_of(ensemble.servers[4]), "/readyz").body
-        assert b"observer.maxStaleness" in readiness
-        assert b"no quorum" not in readiness
+        readiness = ask_all(port_of(ensemble.servers[4]), "/readyz")
+        assert b"observer.maxStaleness" in readiness.body
+        assert readiness.json["checks"]["quorum"] == "ok"
         lines[3].bytes_per_s = 10_000_000
         until(lambda: inquire(f"127.0.0.1:{port}", 30).usable)
         assert connect(port).call(wire.EXISTS, wire.watched("/large"))[0] == 0

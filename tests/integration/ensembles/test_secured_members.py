@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from tests.harness.errors import assert_error
 from tests.harness.secured import secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
@@ -54,7 +55,7 @@ def test_the_written_configuration_has_only_the_tls_port(ensemble, tmp_path):
     new = tmp_path / "new.cfg"
     write = ("-s", ensemble.config(1), "--write", new)
     said = zkd("ensemble", "add", f"{ensemble.line(4)};2181", *write, status=2)
-    assert re.search("without TLS .*2181", said)
+    assert_error(said, "plain_port", 2181)
     assert not new.exists()
     assert "certificate for 127.0.0.4" in zkd("ensemble", "add", ensemble.line(4), *write)
     (tmp_path / "myid").write_text("4\n")

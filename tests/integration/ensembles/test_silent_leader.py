@@ -11,6 +11,7 @@ from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
+from zkd.zab.failure_detection import CUT_OFF
 
 PATIENT = {"tickTime": "2000", "syncLimit": "300", "initLimit": "300"}
 """No wait of these tests lasts until syncLimit."""
@@ -69,7 +70,7 @@ async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Netw
                 network.unplug(3)
                 await members.leader(1, 2)
                 await load.served()
-                await logs(members, 3, "has stopped sending heartbeats")
+                await logs(members, 3, CUT_OFF)
                 network.heal()
                 await members.mode_is(3, "follower")
                 await load.come_to_rest()

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import zkd.testing
+from tests.harness.errors import raises
 from tests.harness.process_tree import lives
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
@@ -109,7 +110,7 @@ def test_each_member_needs_a_port_of_its_own() -> None:
 
 @pytest.mark.parametrize("voters", [0, 1])
 def test_one_voter_is_no_ensemble(voters: int) -> None:
-    with pytest.raises(ValueError, match=f"{voters} voters .*ensemble"):
+    with raises(ValueError, voters, "voters"):
         zkd.testing.ensemble(voters)
 
 

@@ -25,7 +25,7 @@ from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 from zkd.server.admin.web.guesses import GUESSES_MAX
-from zkd.server.admin.web.logins import NO_ANSWER
+from zkd.server.admin.web.logins import EXPIRED, NO_ANSWER
 
 GROUPS = {"ann": ["@staff"], "mon": ["@watch"], "bak": [], "adm": [], "bob": []}
 SCRAPER = make_digest_acl_credential("scraper", "long secret")
@@ -120,7 +120,7 @@ def test_a_refusal_names_the_bearer_scheme_and_logs_no_token(
     for answer in (wrong, expired):
         assert answer.status == 401
         assert answer.headers["www-authenticate"].endswith('error="invalid_token"')
-    assert "expired" in expired.json["error"]
+    assert EXPIRED in expired.json["error"]
     assert ask(port, "/commands/srst", authorization=bearer("ann")).status == 200
     until(lambda: "user=ann command=stat_reset" in server.log.read_text())
     assert "hidden" not in server.log.read_text()

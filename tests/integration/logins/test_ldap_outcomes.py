@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
+from tests.harness.errors import assert_facts, raises
 from tests.harness.plugins import PLUGINS
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import (
@@ -302,7 +303,7 @@ def test_only_new_logins_use_grace_logins(make, slapd):
     assert len(slapd.read(ANN, "pwdGraceUseTime")) == 1
     assert retry_s(login, make(slapd, rejected="ignore", **DIRECT), "ann:x") is None
     assert outcome(provider, "ann:x") == ["ann", "@ops"]
-    with pytest.raises(Expired, match="expired"):
+    with raises(Expired, importlib.import_module("zkd_auth_ldap.results")._EXPIRED.reason):
         login(provider, "ann:x")
 
 
@@ -350,7 +351,7 @@ def test_the_probe_names_the_wrong_setting(make, slapd, settings, named):
 def test_the_probe_tells_an_empty_base_from_a_closed_one(make, slapd):
     with slapd.restarted_with(f'access to dn.children="{GROUPS}" by * none'):
         (fault,) = make(slapd).probe()
-    assert "rights" in fault
+    assert_facts(fault, ".base", ".attribute")
     slapd.delete(f"cn=ops,{GROUPS}")
     assert make(slapd).probe() == []
 
@@ -401,10 +402,10 @@ def test_a_rejected_service_account_stays_a_trouble_without_being_locked(make, s
 @pytest.mark.parametrize(
     ("scheme", "sent", "said"),
     [
-        ("ldaps", b"\x16\x03\x03\x00\x50\x02", "answer"),  # the start of a handshake
-        ("ldap", bytes.fromhex("308400000010020101 788400000007 0a010004000400"), "answer"),
+        ("ldaps", b"\x16\x03\x03\x00\x50\x02", r"0\.5 ?s"),  # the start of a handshake
+        ("ldap", bytes.fromhex("308400000010020101 788400000007 0a010004000400"), r"0\.5 ?s"),
         ("ldap", bytes.fromhex("300c02010178070a010204000400"), "StartTLS"),
-        ("ldap", b"HTTP/1.1 400", "not LDAP"),
+        ("ldap", b"HTTP/1.1 400", r"\burl\b"),
     ],
 )
 def test_a_server_that_stops_halfway_costs_the_timeout(stack, make, slapd, scheme, sent, said):

@@ -22,6 +22,7 @@ from kazoo.security import make_acl
 
 from tests.harness import wire
 from tests.harness.commands import zkd_process
+from tests.harness.errors import raises
 from tests.harness.network import Network
 from tests.harness.plugins import PLUGINS, installed
 from tests.harness.servers import Server, folder_for
@@ -246,19 +247,20 @@ def test_rechecks_do_not_prevent_a_lock(make, samba):
 
 @pytest.mark.parametrize("by", ["state", "bind"])
 @pytest.mark.parametrize(
-    ("attribute", "value", "usual", "reason"),
+    ("attribute", "value", "usual", "subcode"),
     [
-        ("userAccountControl", sambas.DISABLED, sambas.ENABLED, "disabled"),
-        ("accountExpires", "116444736000000000", "0", "account.*expired"),
-        ("pwdLastSet", "0", "-1", "password.*change"),
+        ("userAccountControl", sambas.DISABLED, sambas.ENABLED, "533"),
+        ("accountExpires", "116444736000000000", "0", "701"),
+        ("pwdLastSet", "0", "-1", "773"),
     ],
 )
-def test_a_barred_account_is_named_and_retried(make, samba, by, attribute, value, usual, reason):
+def test_a_barred_account_is_named_and_retried(make, samba, by, attribute, value, usual, subcode):
     user = f"{by}-{attribute[:10]}"
     dn, provider = samba.add_user(user, PASSWORD), make(recheck_by=by)
     first = login(provider, f"{user}:{PASSWORD}")
     samba.change(dn, **{attribute: value})
-    with pytest.raises(Expired, match=reason) as raised:
+    refusal = importlib.import_module("zkd_auth_ldap.results")._SUBCODES[subcode]
+    with raises(Expired, refusal.reason) as raised:
         provider.recheck(first)
     assert raised.value.retry_s == 60
     samba.change(dn, **{attribute: usual})

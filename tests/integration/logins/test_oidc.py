@@ -17,6 +17,7 @@ from kazoo.security import CREATOR_ALL_ACL, make_acl
 
 from tests.harness.certificates import Authority, root
 from tests.harness.ensemble import RETRY
+from tests.harness.errors import raises
 from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import (
     CLIENT,
@@ -85,11 +86,11 @@ def test_wrong_claims_are_refused_by_name(idp, load):
     }
     for name, values in wrong.items():
         for value in values:
-            with pytest.raises(AuthFailed, match=f"claim {name}") as caught:
+            with pytest.raises(AuthFailed, match=rf"\b{name}\b") as caught:
                 log_in(provider, idp.token(**{name: value}))
             assert caught.type is AuthFailed
     assert outcome(log_in, provider, idp.token(groups={"ops": 1})) is AuthFailed
-    with pytest.raises(Unavailable, match="not valid yet"):
+    with pytest.raises(Unavailable, match="nbf"):
         log_in(provider, idp.token(nbf=time.time() + 600))
 
 
@@ -143,15 +144,15 @@ def test_tokens_of_a_withdrawn_key_end_and_can_be_sent_again(idp, load):
     assert (count(provider, "revoked"), count(provider, "logins", "expired")) == (1, 3)
 
 
-@pytest.mark.parametrize(
-    ("fault", "text"), [("down", "status 503"), ("trickle", "timed out"), ("huge", "more than")]
-)
-def test_known_keys_outlast_a_fault_of_the_provider(idp, load, fault, text):
+@pytest.mark.parametrize("fault", ["down", "trickle", "huge"])
+def test_known_keys_outlast_a_fault_of_the_provider(idp, load, fault):
     idp.fault = fault
     provider = load(idp, refresh="100ms", timeout="700ms" if fault == "trickle" else "30s")
     known = idp.token()
     until(lambda: count(provider, "failing"))
-    with pytest.raises(Unavailable, match=text):
+    web = importlib.import_module("zkd_auth_oidc.web")
+    text = {"down": " 503", "trickle": web.TIMED_OUT, "huge": str(web.ANSWER_BYTES_MAX)}[fault]
+    with raises(Unavailable, text):
         log_in(provider, known)
     assert outcome(log_in, provider, idp.token(lasts_s=-1)) is Expired
     idp.fault = ""
@@ -217,8 +218,12 @@ def test_a_sign_in_accepts_only_its_own_code_and_token(idp, load):
     provider = load(idp, clientId=CLIENT)
     assert sign_in(provider, idp).identities == (("oidc", "ann"), ("oidc", "@ops"))
     other = idp.authorize(provider.begin_sign_in(BACK, "state").url)
-    for change in ({"code": other["code"]}, {"error": "access_denied"}, {"iss": "another"}):
-        with pytest.raises(AuthFailed, match="provider"):
+    for change, fact in (
+        ({"code": other["code"]}, "invalid_grant"),
+        ({"error": "access_denied"}, "access_denied"),
+        ({"iss": "another"}, "iss"),
+    ):
+        with raises(AuthFailed, fact):
             sign_in(provider, idp, **change)
     for claims in ({"nonce": "other"}, {"nonce": None}, {"aud": "zkd"}, {"azp": "other"}):
         idp.id_claims = claims

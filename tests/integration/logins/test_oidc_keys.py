@@ -19,6 +19,7 @@ from kazoo.security import make_acl
 
 from tests.harness.certificates import Authority
 from tests.harness.ensemble import RETRY
+from tests.harness.errors import raises
 from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import (
     CLIENT,
@@ -32,6 +33,7 @@ from tests.integration.logins.identity_provider import (
     plugin,
     reads,
 )
+from zkd.ops.client.text import NOT_LOGGED_IN
 from zkd.plugins.api import AuthFailed, Expired, SettingError, Unavailable
 from zkd.testing.throwaway import Server
 
@@ -63,7 +65,7 @@ def test_a_token_for_another_purpose_is_refused(idp, load):
     idp.header = {"crit": ["later"], "later": 1}
     assert refusal(provider, idp.token())
     idp.header = {}
-    assert "logout" in refusal(provider, idp.token(events=LOGOUT))
+    assert "events" in refusal(provider, idp.token(events=LOGOUT))
     assert log_in(provider, idp.token(events=["concert"]))
 
 
@@ -91,8 +93,8 @@ def test_a_weak_key_is_named(idp, load):
     with pytest.warns(UserWarning, match="1024"):
         token = idp.token()
     provider = load(idp)
-    assert "2048 bits" in refusal(provider, token)
-    assert "signing key" in provider.trouble()
+    assert "2048" in refusal(provider, token)
+    assert importlib.import_module("zkd_auth_oidc.published").NO_KEY in provider.trouble()
     idp.rotate()
     (fault,) = provider.probe()
     assert weak in fault
@@ -148,14 +150,14 @@ def test_a_connected_client_gets_its_rights_when_its_key_appears(idp):
 def test_closed_keys_are_fetched_with_a_token_that_changes(idp, load, tmp_path):
     idp.reader = "first"
     closed = load(idp)
-    with pytest.raises(Unavailable, match=r"status 403.*keysTokenFile"):
+    with raises(Unavailable, 403, "keysTokenFile"):
         log_in(closed, idp.token())
     (file := tmp_path / "token").write_text("first\n")
     settings = {"issuer": "kubernetes", "keys": f"{idp.issuer}/keys", "keysTokenFile": file}
     provider = load(idp, refresh="100ms", **settings)
     assert log_in(provider, idp.token(iss="kubernetes"))
     idp.reader = "second"
-    until(lambda: "status 401" in provider.trouble())
+    until(lambda: " 401" in provider.trouble())
     assert "keysTokenFile" in provider.trouble()
     file.write_text("two\nlines")
     (fault,) = provider.probe()
@@ -203,7 +205,7 @@ def test_an_idle_provider_reports_an_outage_and_the_recovery(idp, load):
     provider = load(idp, refresh="100ms", timeout="30s")
     assert (list(provider.probe()), provider.trouble()) == ([], "")
     idp.fault = "down"
-    until(lambda: "status 503" in provider.trouble())
+    until(lambda: " 503" in provider.trouble())
     assert "plugin.auth.oidc" not in provider.trouble()
     idp.fault = ""
     until(lambda: not provider.trouble())
@@ -238,7 +240,7 @@ def test_a_name_service_that_hangs_keeps_the_time_limit(idp, monkeypatch):
     web, released = importlib.import_module("zkd_auth_oidc.web"), threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *a, **k: released.wait(20) and [])
     began = time.monotonic()
-    with pytest.raises(Unavailable, match="timed out"):
+    with pytest.raises(Unavailable, match=web.TIMED_OUT):
         web.get(idp.issuer, None, began + 0.2)
     released.set()
     assert time.monotonic() - began < 15
@@ -259,4 +261,4 @@ def test_the_shell_takes_a_service_account_and_explains_an_expired_token(idp, tm
         said = shell(idp.token(user), f"create /a x oidc:{user}:ra\nget /a\ngetAcl /a\n")
         assert f"x\n'oidc,'{user}\n: ra\n" in said
         said = shell(idp.token(user, lasts_s=-1), "whoami\nwhy get /a\n")
-        assert said.count("credentials have expired") == 2, said
+        assert said.count(NOT_LOGGED_IN) == 2, said

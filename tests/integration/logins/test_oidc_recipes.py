@@ -17,6 +17,7 @@ from kazoo.exceptions import AuthFailedError, NoAuthError
 
 from tests.harness.admin import ask
 from tests.harness.certificates import PASSWORD, Authority
+from tests.harness.errors import assert_facts
 from tests.harness.maven import QUICK_JVM
 from tests.harness.network import Network
 from tests.harness.plugins import PLUGINS, installed
@@ -168,8 +169,8 @@ def test_the_recipe_for_kubernetes(network, tmp_path, monkeypatch):
 
         check = "zkd config check --connect zoo.cfg"
         operator.types("kubectl get --raw /openid/v1/jwks > keys.json; : > keys.token")
-        assert "one token" in operator.types(check, 1)
-        assert "status 403" in operator.types(f"sed -i /keysTokenFile/d zoo.cfg; {check}", 1)
+        assert_facts(operator.types(check, 1), "keys.token", "keysTokenFile")
+        assert " 403" in operator.types(f"sed -i /keysTokenFile/d zoo.cfg; {check}", 1)
 
     operator.types(f'sed -i "/caFile/d; s|keys=.*|keys=$PWD/keys.json|" zoo.cfg; {check}')
     with operator.server() as server:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import importlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,6 +11,7 @@ import pytest
 from kazoo.security import make_acl
 
 from tests.harness.admin import ON, ask, port_of
+from tests.harness.errors import assert_facts, raises
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins.identity_provider import CLIENT, IdentityProvider, plugin
@@ -161,7 +163,7 @@ def test_a_withdrawn_key_needs_a_renewal_at_once(idp, load):
     assert (provider.recheck(login).identities, idp.renewals) == ((ANN, OPS), 1)
     replace_key()
     idp.fault = "down"
-    with pytest.raises(AuthFailed, match="withdrawn"):
+    with raises(AuthFailed, importlib.import_module("zkd_auth_oidc.published").WITHDRAWN):
         provider.recheck(login)
 
 
@@ -196,7 +198,7 @@ def test_user_info_has_the_claims_that_the_id_token_lacks(idp, load, signed):
     assert sign_in(provider, idp).identities == (ANN, OPS)
     for other in ("5678", None):
         idp.user_info = answer(other)
-        with pytest.raises(AuthFailed, match="another user"):
+        with pytest.raises(AuthFailed, match="UserInfo"):
             sign_in(provider, idp)
 
 
@@ -218,12 +220,12 @@ def test_user_info_that_fails_or_refuses(idp, load, caplog):
     for status in (503, 429, 200):
         idp.user_info = status, {}
         assert sign_in(provider, idp).identities == (ANN,)
-        assert f"status {status}" in provider.trouble()
+        assert_facts(provider.trouble(), status)
     with pytest.raises(Unavailable):
         sign_in(load(userClaim="name"), idp)
     idp.user_info = 403, {}
     assert sign_in(provider, idp).identities == (ANN,)
-    assert "status 403" in caplog.text
+    assert_facts(caplog.text, 403)
     assert not provider.trouble()
 
 
@@ -243,8 +245,8 @@ def test_a_failing_token_endpoint_is_trouble(idp, load, caplog):
     idp.fault = "down"
     with pytest.raises(Unavailable):
         sign_in(provider, idp)
-    assert "token endpoint" in provider.trouble()
-    assert "token endpoint" in caplog.text
+    assert_facts(provider.trouble(), "/token", 503)
+    assert provider.trouble() in caplog.text
     idp.fault = ""
     sign_in(provider, idp)
     assert not provider.trouble()

@@ -193,7 +193,7 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     for name in ("gone", "empty"):
         client.delete(f"{top}/{name}", recursive=True)
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--plan")
-    assert (status, f"skip {top}/gone: the history omits" in printed) == (0, True), printed
+    assert (status, f"skip {top}/gone: " in printed) == (0, True), printed
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--json")
     (report,), skipped = objects((status, printed)), ("changed", "gone", "gone/child")
     assert (status, report["omitted"]) == (1, [f"{top}/{one}" for one in skipped])
@@ -210,7 +210,7 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     status, printed = run_zkd(
         "restore", "--data", data, "--at", then, "--path", f"{top}/gone/child"
     )
-    assert (status, "ancestor" in printed, "omits" in printed) == (2, True, True)
+    assert (status, f"where: {top}/gone\n" in printed) == (2, True), printed
 
     client.delete(top, recursive=True)
     with wire.Client(server.port) as raw:

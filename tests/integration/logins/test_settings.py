@@ -75,8 +75,8 @@ def test_the_doctor_finds_a_secret_file_that_is_open_or_closed() -> None:
         site.folder.chmod(0o755)
         assert found() == []
         site.secret.chmod(0o644)
-        exposed = "any user on this machine can read a file that contains secrets"
-        assert found() == [(exposed, True)]
+        ((exposed, starts),) = found()
+        assert ("secret" in exposed, starts) == (True, True)
         site.configure("authProvider.1=plugin:club")
         assert found() == [(exposed, False)]
         if os.geteuid() == 0:  # only root checks the files for another user
@@ -136,7 +136,7 @@ def test_a_reload_that_fails_in_one_process_changes_nothing(served: Site) -> Non
     until(lambda: served.noted("reload ann") == EVERYWHERE - {"peer"}, why=served.notes.read_text)
     assert served.accepts(f"ann:{WORD}")
     served.configure("maxClientCnxns=77", nmae="bob")
-    assert " name?" in served.reload()[1]
+    assert re.search(r"nmae(?s:.*)\bname\b", served.reload()[1])
     served.configure("maxClientCnxns=77", name="bob", mode="restart")
     expected = {"changed": ["maxClientCnxns"], "needs_restart": ["plugin.*"]}
     assert json.loads(served.reload()[1]) == expected

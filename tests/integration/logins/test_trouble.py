@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.harness.admin import Api, port_of
+from tests.harness.errors import assert_error
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.plugins import installed
 from tests.harness.servers import free_port, write_config
@@ -93,6 +94,6 @@ def test_the_check_asks_the_directory_only_on_request(check):
 
 
 def test_the_check_says_when_there_is_nothing_to_ask(check):
-    status, said = check({}, "--connect")
+    status, said = check({}, "--connect", "--json")
     assert status == 0
-    assert "no auth plugin" in said
+    assert_error(said, "not_checked", "authProvider")

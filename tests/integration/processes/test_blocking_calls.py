@@ -23,6 +23,7 @@ from tests.harness.plugins import PLUGINS, PluginFolder
 from tests.harness.secured import PLAIN, SASL, SCRAPE, TLS, Guarded, Kind, guarded, stores
 from tests.harness.waiting import until
 from zkd.base.jute.protocol import Err
+from zkd.server.admin.web.logins import WRONG
 from zkd.telemetry.status.four_letter_words import WORDS
 from zkd.testing.ports import HOST
 
@@ -102,7 +103,7 @@ def ask_everything(servers: Guarded, owner: Session) -> None:
     def ask(request: stranger.Request) -> None:
         answer = stranger.exchange(servers.admin_port, None, request.encoded(header), 30)
         assert answer.startswith(b"HTTP/1."), request
-        assert b"Wrong scheme" not in answer, request
+        assert WRONG.encode() not in answer, request
         if request.route.name in ("environment", "console_overview", "console_export"):
             assert answer.split()[1] == b"200", answer
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -159,7 +158,7 @@ def test_only_the_data_can_be_written_and_the_user_has_no_name(place: Path, stra
 # -- rights ----------------------------------------------------------------------------------------
 
 
-def refused(arguments: Sequence[str], user: int) -> tuple[str, str, str]:
+def refused(arguments: Sequence[str], user: int, code: str = "") -> tuple[str, str, str]:
     """What, where and how to fix it, of a server that does not start; it says nothing else."""
     port = stable_ports(1)[0]
     command = [*SERVE, "--set", f"clientPort={port}", *arguments]
@@ -169,6 +168,7 @@ def refused(arguments: Sequence[str], user: int) -> tuple[str, str, str]:
     )  # fmt: skip
     assert done.returncode == 2, done.stderr
     assert_check_fails(command[4:], done.stderr, user=user, group=user, extra_groups=[], env={})
+    assert not code or codes_in(done.stderr) == [code], done.stderr
     what, where, mend = (line for line in done.stderr.splitlines() if not codes_in(line))
     return (
         what.removeprefix("zkd: "),
@@ -190,7 +190,7 @@ def test_a_folder_without_rights_is_one_clear_message(place: Path, stranger: int
     assert (where, mend.endswith(f": chmod a+x {data}")) == (str(data), True)
     file = place / "file"
     file.write_text("")
-    assert re.match("dataDir .*not a directory", refused(["--set", f"dataDir={file}"], stranger)[0])
+    assert "dataDir" in refused(["--set", f"dataDir={file}"], stranger, code="not_a_directory")[0]
     what, _, mend = refused(["--set", f"dataDir={place}/new"], stranger)
     assert what.endswith("created: Permission denied")
     assert f"install -d -m 700 -o {stranger} {place}/new" in mend

@@ -18,6 +18,7 @@ from tests.harness.servers import Server, free_port
 from tests.harness.stranger import exchange
 from tests.harness.waiting import until
 from zkd.config.tls import authority
+from zkd.ops.client.server_status import _OWN_CERTIFICATE, _SEE_LOG
 
 
 def stores(own, trusted, *prefixes):
@@ -93,13 +94,16 @@ def test_the_shell_names_the_cause_and_a_missing_list_is_counted(tmp_path):
     stolen, late, unlisted = map(top.below, ("Stolen", "Late", "Unlisted"))
     append(top.trusted, top.revoke(stolen.trusted) + stolen.revoke() + late.revoke(age_days=11))
     keys = stores(top.issue("server"), top.trusted, "ssl.") | {"ssl.crl": "true"}
-    causes = [(stolen, "is revoked"), (late, "list has expired"), (unlisted, "no revocation list")]
+    causes = [
+        (stolen, "revoked"),
+        (late, _OWN_CERTIFICATE["CERTIFICATE_EXPIRED"]),
+        (unlisted, _OWN_CERTIFICATE["UNKNOWN_CA"]),
+    ]
     with Server(keys | {"secureClientPort": port, "4lw.commands.whitelist": "*"}):
         for ca, cause in causes:
             login = ("-s", f"localhost:{port}", "--ca", top.trusted, "--cert", ca.issue("client"))
             message = " ".join(zkd("shell", *login, "ls", "/", status=1).split())
-            assert cause in message
-            assert "see the server's log" in message
+            assert_facts(message, cause, _SEE_LOG)
             mntr = exchange(port, presenting(top.issue("monitor")), b"mntr")
             assert bool(re.search(rb"list_misses_total\t[1-9]", mntr)) == (ca is unlisted)
 

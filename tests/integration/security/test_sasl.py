@@ -29,6 +29,7 @@ from zkd import testing
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.sasl import users
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
+from zkd.ops.client import connection
 from zkd.ops.client import session as zkclient
 from zkd.testing.throwaway import Server, ServerFailed
 
@@ -260,7 +261,7 @@ def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_
         client = zkclient.Client(server.hosts, auth=[("sasl", "ann:guess")])
         client.start()
         try:
-            until(lambda: client.trouble.startswith("authentication failed"))
+            until(lambda: client.trouble and client.state == connection.AUTH_FAILED)
             until(lambda: "zkd client" not in [one.name for one in threading.enumerate()])
             assert client.wait_connected(0)
             with pytest.raises(zkclient.ZkError) as raised:

@@ -85,9 +85,7 @@ def test_the_certificate_of_an_application_is_refused_between_servers(ensemble):
         socket.create_connection(("127.0.0.1", ensemble.ports["election"]), 20) as plain,
         context.wrap_socket(plain, server_hostname="127.0.0.1") as connection,
     ):
-        assert connection.recv(200).startswith(
-            b"zkd refuses: its certificate is a client certificate"
-        )
+        assert re.match(b"zkd refuses: .*serverAuth", connection.recv(200))
 
 
 def test_kazoo_works_below_its_znode_and_nowhere_else(ensemble, monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import resource
 import socket
 import ssl
@@ -230,7 +231,8 @@ def test_limits_of_handshakes_and_names_of_clients(tmp_path: Path) -> None:
         assert server.metrics()["zk_tls_handshake_exceeded"] != "0"
         with closing(server.connect(server.ca.issue("elsewhere", ["10.1.1.1"]))) as connection:
             assert is_cut_off(connection)
-        until(lambda: log_of(server, "client.tls_refused", f"is not valid for {HOST}"))
+        named = re.compile(rf'reason="[^"]*{HOST}')
+        until(lambda: any(map(named.search, log_of(server, "client.tls_refused"))))
 
         here = [server.connect(server.client_file) for _ in range(4)]
         with pytest.raises((ssl.SSLError, ConnectionError)):

@@ -77,7 +77,9 @@ def test_commands_for_the_original_reach_it(original: Server, copy: Path, tmp_pa
     for command in (["sessions", own], ["status", own], ["status", without_data]):
         assert cli.main(list(map(str, command))) == 0
     assert health.fault(configuration.load(own), live=True) == ""
-    assert "no server" in health.fault(configuration.load(copy), live=True)
+    assert str(configuration.load(copy).data_dir) in health.fault(
+        configuration.load(copy), live=True
+    )
 
 
 @pytest.mark.slow("repetitions")

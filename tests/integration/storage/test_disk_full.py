@@ -25,6 +25,7 @@ from kazoo.retry import KazooRetry
 
 from tests.harness import wire
 from tests.harness.disks import fill, mounted
+from tests.harness.errors import codes_in
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd import cli, testing
@@ -158,7 +159,7 @@ def test_status_shell_and_log_say_that_the_disk_is_full(
         assert cli.main(["status", server.hosts, "--wait", "20"]) == 0
         log = [line for line in server.log.read_text().splitlines() if "log.full" in line]
         assert log
-        assert all("disk is full" in line for line in log)
+        assert all(codes_in(line) == ["disk_full"] for line in log)
 
 
 def test_a_server_that_starts_on_a_full_disk_keeps_sessions_and_can_be_read(disk: Path) -> None:

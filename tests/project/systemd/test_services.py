@@ -71,8 +71,9 @@ def test_a_reload_changes_a_limit(booted: Machine, zkd: str) -> None:
 @pytest.mark.slow("runbooks")
 def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> None:
     booted.run(f"echo tickTime=soon >> /etc/zkd/zoo.cfg; ! systemctl reload {zkd}")
-    booted.until(f"journalctl -u {zkd}", "the server keeps its current settings: tickTime")
-    booted.until("zkd status --json", "the last reload was refused")
+    booted.until(f"journalctl -u {zkd} -o cat | grep '^zkd: '", "tickTime")
+    booted.until("zkd status --json", '"complaint"')
+    assert "reload.refused" in booted.told("zkd status --json")
     booted.run(f"sed -i /^tickTime/d /etc/zkd/zoo.cfg; systemctl reload {zkd}")
     until(lambda: "reload" not in booted.told("zkd status --json"))
 
@@ -217,7 +218,7 @@ def test_the_units_work_beside_root_and_after_a_new_destination(booted: Machine)
     service = install(booted, config, *lines)
     booted.run(f"install -d -o zkd /srv/backup/late; echo backup.to=/srv/backup/late >> {config}")
     booted.run("! systemctl start zkd-backup@late")
-    booted.until("journalctl -u zkd-backup@late", f"run `zkd install-service {config}`")
+    booted.until("journalctl -u zkd-backup@late", f"`zkd install-service {config}`")
     booted.run(f"zkd install-service {config} --program /usr/bin/zkd && systemctl daemon-reload")
     booted.run("systemctl start zkd-backup@late")
 

@@ -42,9 +42,12 @@ def test_errors_come_at_the_hits_that_were_asked_for(action: str, code: int) -> 
     assert outcomes == [0, code, code, 0, 0]
 
 
-@pytest.mark.parametrize("text", ["log.commit-of-old=kill", "log.before-commit=explode"])
-def test_what_is_unknown_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="unknown"):
+@pytest.mark.parametrize(
+    ("text", "unknown"),
+    [("log.commit-of-old=kill", "commit-of-old"), ("log.before-commit=explode", "explode")],
+)
+def test_what_is_unknown_is_refused(text: str, unknown: str) -> None:
+    with pytest.raises(ValueError, match=unknown):
         failpoints.arm(text)
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from tests.harness.errors import assert_error
+from tests.harness.errors import assert_error, assert_facts
 from tests.harness.plugins import PluginFolder
 from zkd import cli
 from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
@@ -236,7 +236,7 @@ def test_a_snapshot_in_the_format_of_a_plugin_is_restored(
     for damaged in (whole[:-5], json.dumps([3, 0xBAD, *json.loads(whole)[2:]])):
         Path("damaged.lists").write_text(damaged)
         assert zkd("restore", "damaged.lists", "--replace") == 2
-        assert "format lists cannot" in capsys.readouterr().err
+        assert_facts(capsys.readouterr().err, " lists", "damaged.lists", "`zkd plugins`")
     assert identity.read(DATA) == OWN
 
 

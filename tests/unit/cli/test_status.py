@@ -192,8 +192,8 @@ def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None
     ("mntr", "said", "doctor"),
     [
         ("zk_zkd_disk_free_bytes\t1000\n", "1000 B", 0),
-        ("zk_open_file_descriptor_count\t85\nzk_max_file_descriptor_count\t100\n", "85 of 100", 0),
-        ("zk_open_file_descriptor_count\t91\nzk_max_file_descriptor_count\t100\n", "91 of 100", 1),
+        ("zk_open_file_descriptor_count\t85\nzk_max_file_descriptor_count\t100\n", "85|100", 0),
+        ("zk_open_file_descriptor_count\t91\nzk_max_file_descriptor_count\t100\n", "91|100", 1),
         ("zk_zkd_tree_damage_total\t3\nzk_zkd_backup_age_seconds\tInfinity\n", "`zkd check`", 1),
     ],
 )
@@ -203,7 +203,7 @@ def test_problems_keep_the_released_exit_statuses(
     with answering({"srvr": SRVR, "mntr": mntr}) as address:
         for command, code in ((["status", "--wait", "1h"], 0), (["doctor"], doctor)):
             assert cli.main([*command, address]) == code
-            assert said in capsys.readouterr().out
+            assert_facts(capsys.readouterr().out, *said.split("|"))
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.errors import raises
+from tests.harness.errors import matches, raises
 from zkd.config import Config, Level, load
 from zkd.config.derived import fixed_at_start, own_addresses, reachable
 from zkd.config.reconfiguration import next_configuration
@@ -153,8 +153,8 @@ def test_the_same_template_does_not_take_back_a_reconfiguration(tmp_path: Path) 
     assert start(tmp_path / "zoo.cfg") == [1, 2, 4]
     for later in (1, 2):
         assert start(template(tmp_path)) == [1, 2, 4]
-        notes = [one.what for one in load(template(tmp_path)).warnings if one.key == "server"]
-        assert any("committed" in what for what in notes)
+        notes = [one for one in load(template(tmp_path)).warnings if one.key == "server"]
+        assert any(matches(note, "ignored_key", f"{VERSION + later - 1:x}") for note in notes)
         commit(load(template(tmp_path)), REPLACED, VERSION + later)
 
 

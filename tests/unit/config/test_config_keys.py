@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from tests.harness.errors import matches
 from zkd.cli.config import config as command
 from zkd.config import Config, Level, keys, load
 from zkd.config.document import sample
@@ -196,8 +197,8 @@ def test_a_key_that_is_not_acted_on_yet_warns_unless_it_says_the_default(
     monkeypatch.setattr(keys, "PENDING", ("pathStats.*", "jvm.pause.*", "initLimit"))
     told = {"dataDir": str(tmp_path), "pathStats.delay": "9", "jvm.pause.monitor": "true"}
     [warning] = load(None, {**told, "initLimit": "5"}).warnings
-    words = "these keys have no effect in zkd: pathStats.delay, jvm.pause.monitor"
-    assert warning.what == words
+    assert matches(warning, "ignored_key", "pathStats.delay", "jvm.pause.monitor")
+    assert "initLimit" not in warning.what
     assert warning.level is Level.WARNING
 
 
@@ -211,7 +212,7 @@ def test_check_explains_what_is_set(tmp_path: Path) -> None:
     path = tmp_path / "zoo.cfg"
     path.write_text("dataDir=/var/lib/zkd\nclientPort=2181\ntickTime=2000\nsnpCount=1\n")
     output = run("check", str(path))
-    for part in ("tickTime", "2s", "line 3", "unknown key snpCount", "did you mean snapCount?"):
+    for part in ("tickTime", "2s", "line 3", "warning:", "snpCount", "snapCount"):
         assert part in output
     assert "maxClientCnxns" not in output
     assert "maxClientCnxns" in run("check", str(path), "--all")

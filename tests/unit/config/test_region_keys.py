@@ -66,5 +66,5 @@ def test_a_mistyped_server_id_is_noticed(tmp_path, east: str, warned: bool) -> N
     ],
 )
 def test_a_duration_in_the_wrong_unit_is_noticed(tmp_path, line: str, means: str | None) -> None:
-    found = [one for one in warnings(loaded(tmp_path, line)) if " means " in one]
-    assert found == ([f"{line} means {means}"] if means else [])
+    found = [one for one in warnings(loaded(tmp_path, line)) if line in one]
+    assert [f" {means}" in one for one in found] == [True] * bool(means)

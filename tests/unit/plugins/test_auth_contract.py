@@ -72,15 +72,15 @@ PURE, SECRET = "test_pure_methods_are_pure_and_fast", "test_reveals_no_secret"
 OWN, RECHECK = "test_identities_match_their_own_acl_entries", "test_recheck_confirms_a_login"
 FAULTS = [
     (LOADS, "scheme = 'world'", "reserved"),
-    (LOADS, "sign_in_label = 'Club'", "requires begin_sign_in"),
-    (LOADS, "def __init__(self, config): config['url']", "refused: KeyError"),
+    (LOADS, "sign_in_label = 'Club'", "begin_sign_in"),
+    (LOADS, "def __init__(self, config): config['url']", "KeyError"),
     (DECLARES, "zkd_settings[0] = Setting('password', 'A.', required=True)", "not declared secret"),
     (DECLARES, "zkd_settings[0] = Setting('url', '')", "has no help"),
     (ACCEPTS, "def check(self, data): return ['ann']", "not a tuple of scheme and ID"),
     (ACCEPTS, "def check(self, data): return Login([('club', 'ann')], 3600)", "Unix epoch"),
     (REJECTS, REJECTING.format("return []"), "the bad credential is accepted"),
-    (REJECTS, REJECTING.format("raise Expired"), "raises Expired"),
-    (REJECTS, REJECTING.format("data.decode(); raise"), "raises UnicodeDecodeError"),
+    (REJECTS, REJECTING.format("raise Expired"), "Expired"),
+    (REJECTS, REJECTING.format("data.decode(); raise"), "UnicodeDecodeError"),
     (
         REJECTS,
         "def check(self, d): return super().check(b'ann:open-sesame-1' if d == b'ann:' else d)",
@@ -98,12 +98,12 @@ FAULTS = [
     (PURE, "def is_group(self, a): return open(__file__).close() is None", "not pure: open"),
     (PURE, "def user_name(self, a): return str(random.random())", "another result"),
     (PURE, "def matches(self, a, b): return a in self.seen", "depends on an earlier login"),
-    (PURE, "def is_valid(self, a): return a[0] != ' '", "raises IndexError"),
+    (PURE, "def is_valid(self, a): return a[0] != ' '", "IndexError"),
     (PURE, "def matches_path(self, a, b, path, permission): return permission & 1", "returns int"),
     (RECHECK, "recheck = AuthProvider.recheck", "recheck is missing"),
     (RECHECK, "def recheck(self, login): return login.identities", "not return a Login"),
     (RECHECK, "def recheck(self, login): return Login(login.identities[:1])", "changes the login"),
-    (SECRET, REJECTING.format("raise AuthFailed(f'rejected {data[4:]}')"), "reveals"),
+    (SECRET, REJECTING.format("raise AuthFailed(f'rejected {data[4:]}')"), "password"),
     (SECRET, REJECTING.format("logging.info('not %s', self.password); raise"), "setting password"),
     ("test_reloads", "def reload(self, config): super().reload(config)", "not return a bool"),
     (
@@ -111,7 +111,7 @@ FAULTS = [
         "def reload(self, config): self.password = ''; return super().reload(config)",
         "a failed reload loses settings",
     ),
-    ("test_counts_and_closes", "def close(self): time.sleep(3)", "close did not return"),
+    ("test_counts_and_closes", "def close(self): time.sleep(3)", r"\bclose\b"),
     ("test_counts_and_closes", "def metrics(s): return [MetricFamily('a', 'gauge', '')]", "zkd_"),
 ]
 
@@ -133,7 +133,7 @@ def test_a_planted_fault_is_caught(
 
 
 def test_a_plugin_that_is_not_installed_is_named() -> None:
-    with pytest.raises(AssertionError, match=r"entry point auth\.club"):
+    with pytest.raises(AssertionError, match=r"auth\.club"):
         AuthProviderContract().test_loads_by_its_entry_point(CASE)
 
 

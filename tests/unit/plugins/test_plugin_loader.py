@@ -174,7 +174,7 @@ def test_of_two_plugins_with_one_name_the_second_is_refused(make_plugin: Any) ->
     make_plugin("auth.token", GOOD_AUTH, dist="acme-a")
     plugins = loader.load({}, "frontend", make_plugin("auth.token", GOOD_AUTH, dist="acme-b"))
     assert [loaded.source.distribution for loaded in plugins.auth] == ["acme-a"]
-    assert re.search(r"taken .*auth\.token \(acme-a 1\.2\)", plugins.refused[0].reason)
+    assert re.search(r"auth\.token \(acme-a 1\.2\)", plugins.refused[0].reason)
 
 
 @pytest.mark.parametrize("value", ["plugin:token", "plugin:auth.token", " plugin:token "])

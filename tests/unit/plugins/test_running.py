@@ -53,7 +53,7 @@ def test_a_wrong_setting_of_an_observer_is_reported_and_stops_nothing(
     points = make_plugin("observer.tick", OBSERVER)
     config = {"plugin.observer.tick.every": "often"}
     (refusal,) = loader.load(config, "admin", points).refused
-    assert re.match(r"plugin\.observer\.tick\.every: 'often' .*\(specify", refusal.reason)
+    assert re.match(r"plugin\.observer\.tick\.every: 'often' .*\(.*500ms", refusal.reason)
     assert [one.level for one in check_plugins(config).findings] == ["error"]
     assert [one.plugin for one in loader.load({}, "admin", points).off] == ["observer.tick"]
 

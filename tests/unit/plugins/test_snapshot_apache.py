@@ -10,6 +10,7 @@ import pytest
 from plugins.test_snapshot_zkd import NODES, SESSION, ZXID, Source, stat
 
 import zkd_snapshot_apache as plugin
+from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import SnapshotFormat, SnapshotNode
 from zkd.storage.apache.snapshot_file import GZIP_MAGIC, is_snapshot
@@ -79,7 +80,7 @@ def test_damage_is_refused(tmp_path: Path) -> None:
         with pytest.raises(ValueError, match=r"snapshot\.5"):
             form().verify(path)
     path.write_bytes(GZIP_MAGIC + whole)
-    with pytest.raises(ValueError, match="decompressed"):
+    with raises(ValueError, "Unknown compression method"):
         form().read(path)
     assert not is_snapshot(path)
 

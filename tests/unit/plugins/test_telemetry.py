@@ -13,6 +13,7 @@ from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as trace_pb
 import zkd_metrics_otlp
 import zkd_metrics_statsd
 import zkd_traces_otlp
+from tests.harness.errors import raises
 from zkd import config
 from zkd.plugins.api import HistogramValue, MetricFamily, Span
 from zkd.server.admin.exporters import exporter_settings
@@ -88,7 +89,7 @@ def test_rejected_spans_are_a_failure_and_a_warning_is_none(collector, member):
 
     export(error_message="deprecated")
     assert b":2182/2" in collector.last[2]
-    with pytest.raises(ConnectionError, match="rejected 1 spans: full"):
+    with raises(ConnectionError, 1, "full"):
         export(rejected_spans=1, error_message="full")
 
 

@@ -275,7 +275,7 @@ def test_gzip_that_ends_early_is_named(tmp_path: Path) -> None:
     path = tmp_path / "snapshot.0.gz"
     content = gzip.compress((VECTORS / "standalone-snapshot.0").read_bytes())
     path.write_bytes(content[:-20])
-    with pytest.raises(FormatError, match="decompressed"):
+    with raises(FormatError, "snapshot.0.gz", "end-of-stream"):
         read(path)
 
 

@@ -326,7 +326,7 @@ def test_no_autocreate_needs_the_operators_permission(tmp_path: Path) -> None:
     open_engine(tmp_path, careful).close()
     assert not (tmp_path / "data" / "initialize").exists()
     open_engine(tmp_path, careful).close()
-    with pytest.raises(OperatorError, match="mounted"):
+    with raises("directory_missing", "datadir.autocreate"):
         open_engine(tmp_path / "absent", replace(careful, create_folders=False))
 
 

@@ -282,7 +282,7 @@ def test_old_rows_go_only_when_the_tree_has_them_on_disk(tmp_path: Path) -> None
     assert (engine.durable, engine.log.meta.purged_to) == (1000, 900)
     log = LogReader(tmp_path / "log" / "transactions.db")
     assert [z for z, _ in log.read(900)] == list(range(901, 1001))
-    with pytest.raises(OperatorError, match="removed"):
+    with raises("log_purged", "0x384"):
         log.read(800)
     log.close()
     engine.close()

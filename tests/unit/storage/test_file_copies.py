@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -13,7 +12,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, effects_of, open_engine, work_until
 
-from tests.harness.errors import raises
+from tests.harness.errors import assert_facts, raises
 from zkd import cli
 from zkd.storage import identity
 from zkd.storage.engine import Engine
@@ -157,7 +156,7 @@ def test_an_old_copy_of_the_tree_does_not_take_the_log_of_the_original(tmp_path:
         engine.append([Model().create("/a")])
     with pytest.raises(TreeDamaged) as refusal:
         Engine(copy, tmp_path / "log", EAGER, effects_of=effects_of)
-    assert re.search(r"dataLogDir .*original", refusal.value.mend)
+    assert_facts(refusal.value.mend, "dataLogDir", "copy")
 
 
 # -- members ---------------------------------------------------------------------------------------

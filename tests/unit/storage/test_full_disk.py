@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
-from zkd.base.errors import OperatorError
+from tests.harness.errors import raises
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogFull
 from zkd.storage.repair.check import check
@@ -138,5 +138,5 @@ def test_a_server_starts_on_a_full_disk_to_be_read(disk: Path) -> None:
 
 def test_a_first_start_on_a_full_disk_says_so(disk: Path) -> None:
     fill(disk)
-    with pytest.raises(OperatorError, match="full"):
+    with raises("disk_full"):
         open_engine(disk, SETTINGS)

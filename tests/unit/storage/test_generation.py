@@ -28,7 +28,6 @@ from storage_model import (
 
 from tests.harness.data_files import new_generation
 from tests.harness.errors import raises
-from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.engine import Engine
 from zkd.storage.files import tree_path
@@ -181,7 +180,7 @@ def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
     assert not list(data.glob("snapshot-*")), "unpacked by a restore that was killed"
 
 
-@pytest.mark.parametrize(("path", "why"), [("/a/b", "parent"), ("/zookeeper", "twice")])
+@pytest.mark.parametrize(("path", "why"), [("/a/b", "/a"), ("/zookeeper", "/zookeeper")])
 def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why: str) -> None:
     engine = open_engine(tmp_path, SMALL)
     writer = new_generation(engine)
@@ -191,7 +190,7 @@ def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why:
         writer.nodes([(path, b"", bytes(68), None)])
         writer.finish(1)
 
-    with pytest.raises(OperatorError, match=why):
+    with raises("file_damaged", why):
         rest()
     writer.abandon()
     engine.close()

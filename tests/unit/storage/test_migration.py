@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import random
-import re
 import shutil
 import signal
 import subprocess
@@ -20,6 +19,7 @@ import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns
 
 from tests.harness.data_files import compress, verify
+from tests.harness.errors import matches
 from zkd.base import failpoints
 from zkd.storage import formats
 from zkd.storage.errors import RowDamaged
@@ -170,7 +170,7 @@ def test_without_room_it_goes_on_in_the_old_format(
         assert engine.migration is not None
         refusal = engine.migration.refusal
         assert refusal is not None
-        assert re.search(r"space .* 1 MB.* MB .*free", refusal.what)
+        assert matches(refusal, "disk_full", " 1 MB")
         assert refusal.where == str(tmp_path / "data")
         assert refusal.code == "disk_full"
         engine.open_incarnation()
@@ -227,7 +227,7 @@ def test_a_copy_that_differs_is_not_taken(
     engine = open_engine(tmp_path)
     assert engine.migration is not None
     assert engine.migration.refusal is not None
-    assert re.search(r"copy .*differs", engine.migration.refusal.what)
+    assert engine.migration.refusal.code == "files_mismatch"
     engine.close()
     assert format_of(tree_file(tmp_path)) == 1
     assert dump(tmp_path) == expected(model)

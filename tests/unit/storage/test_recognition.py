@@ -121,7 +121,7 @@ def test_snappy_that_ends_within_a_later_block(tmp_path: Path) -> None:
     path.write_bytes(blocks)
     assert read(path) == 0x13
     path.write_bytes(blocks[:-1])
-    with pytest.raises(NoSnapshot, match="incomplete"):
+    with raises("truncated", kind=NoSnapshot):
         read(path)
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import OVER, Doubt, WireNotification
 from zkd.base.jute.neighbors import delay, read_delay
@@ -108,7 +109,7 @@ def test_a_short_beat_is_refused():
 
 @pytest.mark.parametrize("sent_ms", [-1, -(1 << 63), (1 << 63) - 1])
 def test_a_time_that_could_not_be_echoed_is_refused(sent_ms):
-    with pytest.raises(Malformed, match=rf"BEAT .*time {sent_ms}"):
+    with raises(Malformed, "BEAT", sent_ms):
         Heartbeats(SETTINGS, 0).received((Kind.BEAT, sent_ms, beat(-1, False), None), 0)
 
 

@@ -5,8 +5,6 @@ docs/development/quorum-protocol.md 5, 6, 8 and 17.
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.faults.zab.group import membership
@@ -21,6 +19,7 @@ from tests.faults.zab.hand import (
     sent,
 )
 from tests.faults.zab.rows import Rows, rows, z
+from tests.harness.errors import assert_facts
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import (
     Kind,
@@ -110,7 +109,7 @@ def test_a_follower_ahead_of_the_leader_is_refused(last: str, epoch: int) -> Non
     hand.join(1, 1, accepted=2)
     hand.disk()
     outputs = hand.packets(1, ack_epoch(z(last), epoch))
-    assert re.search(rf"ahead .*epoch {epoch}\b", of(outputs, o.Close)[0].reason)
+    assert_facts(of(outputs, o.Close)[0].reason, f"epoch {epoch}", "0x100000002")
     assert of(outputs, o.SaveEpochs) == []
     assert hand.peer.server_state is ServerState.LEADING
 

@@ -111,7 +111,7 @@ def test_a_log_that_cannot_be_trusted_says_so_and_takes_no_diff() -> None:
     hand.learn(3)
     hand.packets(1, leader_info(2))
     assert sent(hand.disk(), 1) == [(Kind.ACK_EPOCH, -1)]
-    assert re.search(r"DIFF .*snapshot", closed(hand.packets(1, bare(Kind.DIFF, z("1:5")))))
+    assert_facts(closed(hand.packets(1, bare(Kind.DIFF, z("1:5")))), "DIFF", "snapshot")
 
 
 def test_an_installed_snapshot_can_be_trusted_before_uptodate() -> None:
@@ -131,7 +131,7 @@ def test_an_observer_leaves_a_master_that_is_behind_it() -> None:
     members = membership(3, 1)
     hand = Hand(4, rows("2:1-5"), accepted=2, current=2, members=members)
     discovered(hand, 2)
-    assert "behind" in closed(hand.packets(1, bare(Kind.TRUNC, z("2:3"))))
+    assert_facts(closed(hand.packets(1, bare(Kind.TRUNC, z("2:3")))), "0x200000003", "0x200000005")
     assert hand.peer.halted is None
 
 
@@ -140,7 +140,7 @@ def test_an_observer_leaves_a_master_whose_snapshot_is_behind_it() -> None:
     discovered(hand, 2)
     hand.packets(1, bare(Kind.SNAP, z("2:3")))
     hand.feed(i.SnapshotReceived(z("2:3")))
-    assert "behind" in closed(hand.packets(1, new_leader(2)))
+    assert_facts(closed(hand.packets(1, new_leader(2))), "0x200000003", "0x200000005")
     assert hand.peer.halted is None
 
 

@@ -32,6 +32,10 @@ _CODE_NAMES = {
     -124: "Session closed because client failed to authenticate", -125: "Quota has exceeded",
     -127: "Op throttled due to high load",
 }  # fmt: skip
+NOT_LOGGED_IN = (
+    "Not logged in: the credentials have expired, or their key is not published. "
+    "Log in with new credentials."
+)
 _PHRASES = {
     -101: "Node does not exist: {}",
     -108: "Ephemerals cannot have children: {}",
@@ -67,10 +71,7 @@ class Tolerated(NotSent):
 def explain(error: ZkError) -> str:
     """Return a server's refusal as zkCli words it."""
     if isinstance(error, NotLoggedIn):
-        return (
-            "Not logged in: the credentials have expired, or their key is not published. "
-            "Log in with new credentials."
-        )
+        return NOT_LOGGED_IN
     path = "null" if error.path is None else printable(error.path)
     if error.code in _PHRASES:
         return _PHRASES[error.code].format(path)

@@ -61,7 +61,10 @@ def _wait(server: Config, to: int, until: float) -> None:
             answer = _peer(server, MoveLeader(to))
         if answer.get("move_refused"):
             raise OperatorError(
-                answer["move_refused"], f"server.{to}", "run `zkd status` on that server"
+                answer["move_refused"],
+                f"server.{to}",
+                "run `zkd status` on that server",
+                code="move_refused",
             )
         if time.monotonic() > until:
             leads = answer.get("leader_id")

@@ -385,7 +385,7 @@ class StorageProcess:
         """Report a full disk to the peer, and accept nothing until the next incarnation."""
         self.accepting = False
         engine, peer = self.engine, self.subscribers.peer
-        self.log.error("log.full", reason=reason, durable=hex(engine.durable))
+        self.log.error("log.full", reason=reason, durable=hex(engine.durable), code="disk_full")
         if peer is not None:
             peer.send(
                 messages.FailedMessage(peer.launch, engine.incarnation, engine.durable, reason)

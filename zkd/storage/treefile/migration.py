@@ -197,6 +197,7 @@ class _Copy:
                             "the copy of the tree differs from the original",
                             str(self.path),
                             "check the disk",
+                            code="files_mismatch",
                         )
                     if table == "node":
                         self._step(len(batch))

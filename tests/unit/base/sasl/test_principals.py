@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.errors import raises
 from zkd.base.sasl.principals import Naming, Principal, parse, parse_rules
 
 RULES = """
@@ -20,7 +21,7 @@ def test_the_parts_of_a_principal() -> None:
     assert parse("ann@R") == Principal("ann", None, "R")
     assert parse("ann/host@R") == Principal("ann", "host", "R")
     for wrong in ("a@b@c", "a/b/c@d"):
-        with pytest.raises(ValueError, match=rf"{wrong} .*principal"):
+        with raises(ValueError, wrong, "principal"):
             parse(wrong)
 
 

@@ -170,7 +170,7 @@ def test_keys_of_etcd(saved, lease, kind):
 
 
 def test_a_lease_that_is_no_number_is_refused():
-    with pytest.raises(OperatorError, match="lease 'none'"):
+    with raises(OperatorError, "lease", "'none'"):
         key_values.parse(b'{"kvs": [{"key": "YQ==", "lease": "none"}]}', "etcd", "file")
 
 

@@ -332,7 +332,7 @@ def test_an_export_that_fails_leaves_nothing(zkd: RunZkd) -> None:
     recorded("standalone-snapshot.13")
     failpoints.arm("export.written=enospc")
     try:
-        assert "space" in refused(zkd, "export", "new", "--snapshot", OLD / "snapshot.13")
+        assert_error(refused(zkd, "export", "new", "--snapshot", OLD / "snapshot.13"), "disk_full")
     finally:
         failpoints.disarm()
     assert not Path("new").exists()
@@ -347,6 +347,6 @@ def test_a_full_disk_and_a_read_only_source(zkd: RunZkd, tmp_path: Path) -> None
         subprocess.run(["mount", "-o", "remount,ro", OLD], check=True)
         report(zkd, "import", "old")
         fill(small)
-        assert "space" in refused(zkd, "export", "small/new")
-        assert "space" in refused(zkd, "import", "old", "--data", "small/zkd")
+        assert_error(refused(zkd, "export", "small/new"), "disk_full")
+        assert_error(refused(zkd, "import", "old", "--data", "small/zkd"), "disk_full")
         assert not list(small.glob("new*")) + list(small.glob("zkd/*.db"))

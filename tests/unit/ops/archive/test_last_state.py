@@ -164,7 +164,7 @@ def test_a_time_that_the_clock_has_skipped_and_then_shown_is_refused(
     with closing(ServerTimeline(machine.data, machine.data)) as server:
         history = history_of(site.to) if source == "backup" else ArchiveHistory([server], "")
         for time_ms in asked:
-            with pytest.raises(OperatorError, match=r"ambiguous .*clock.* 0x3 .* 0x6 "):
+            with raises("moment_ambiguous", "clock", "0x3", "0x6"):
                 history.find(Moment(time_ms=time_ms))
         for version in (before, after):
             assert history.find(Moment(time_ms=version.time_ms + 1)).zxid == version.zxid

@@ -11,7 +11,6 @@ from machines import EMPTY, Clock, Machine, Version, history_of, named, restored
 
 from tests.harness.errors import raises
 from zkd import cli
-from zkd.base.errors import OperatorError
 from zkd.ops.archive import recording
 from zkd.ops.archive.manifest import ServerOrigin
 from zkd.ops.archive.server import ServerTimeline
@@ -130,7 +129,7 @@ def test_no_beginning_takes_the_last_disk_space(machine, clock, monkeypatch, res
     nearly_full = shutil.disk_usage(machine.data)._replace(free=1 << 20)
     with monkeypatch.context() as patch:
         patch.setattr(shutil, "disk_usage", lambda _: nearly_full)
-        with pytest.raises(OperatorError, match=r"copy .*\d+ MB.* 1 MB"):
+        with raises("disk_full", "16 MB", " 1 MB"):
             machine.backup()
     assert sum(len(one.snapshots) for one in history_of(machine.to).timelines) == 1
     assert not machine.backup().gap

@@ -173,7 +173,7 @@ def test_a_command_that_removes_files_does_not_default_to_the_service(
     service: Path, capsys: pytest.CaptureFixture[str], words: str
 ) -> None:
     assert cli.main(words.split()) == 2
-    assert f"specify {service}" in " ".join(capsys.readouterr().err.split())
+    assert str(service) in capsys.readouterr().err.partition("to fix it:")[2]
     profile = written(service.with_name("p"), "config=zoo.cfg")
     assert cli.main([*words.split(), "--profile", str(profile)]) == 2
     assert str(service.with_name("service")) in capsys.readouterr().err

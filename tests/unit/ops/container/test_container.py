@@ -157,7 +157,7 @@ def test_a_fault_names_its_variable_and_leaves_no_file(
 def test_the_volume_of_another_server_is_refused(start) -> None:
     assert start("my-zk-1.zk.shop.svc", ZOO_SERVERS=THREE).my_id == 2
     assert start(ZOO_SERVERS=THREE).my_id == 2
-    with pytest.raises(OperatorError, match=r"server 2\b.* ZOO_MY_ID .*3"):
+    with raises("wrong_server_id", " 2", "ZOO_MY_ID", " 3"):
         start(ZOO_SERVERS=THREE, ZOO_MY_ID="3")
 
 

@@ -10,6 +10,7 @@ import pytest
 from tests.harness.errors import (
     assert_facts,
     assert_reasons,
+    raises,
 )
 from zkd.base.errors import OperatorError
 from zkd.cli.ensemble.command import (
@@ -293,7 +294,7 @@ def test_the_member_of_this_machine_needs_no_ssh() -> None:
 
 def test_a_command_that_is_the_same_for_all_is_refused() -> None:
     check("ssh {host} x", "--run")
-    with pytest.raises(OperatorError, match=r"(?s)--run .*same.*\{host\}"):
+    with raises(OperatorError, "--run", "{hots}", "{host}"):
         check("ssh {hots} x", "--run")
 
 

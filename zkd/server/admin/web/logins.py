@@ -36,6 +36,7 @@ CHECK_EVERY_S: Final = 120.0
 is checked at each use."""
 TOKENS_OF_ADDRESS_MAX: Final = 100
 REASON_MAX: Final = 300
+WRONG: Final = "Wrong scheme, user or password."
 EXPIRED: Final = "The credentials have expired."
 NO_ANSWER: Final = "The service that checks logins does not answer. Try again."
 
@@ -124,7 +125,7 @@ class AdminLogins:
             if isinstance(refusal, Expired):
                 raise Denied("login_failed", "Login refused.", EXPIRED) from None
             await asyncio.sleep(FAILURE_DELAY_S)
-            raise Denied("login_failed", "Wrong scheme, user or password.") from None
+            raise Denied("login_failed", WRONG) from None
         self._guesses.end(*attempt, accepted=True)
         return AdminLogin(scheme, origin, granted, asked)
 

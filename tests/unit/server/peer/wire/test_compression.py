@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import re
 import struct
 import zlib
 from itertools import islice
@@ -157,7 +156,7 @@ def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:
             pair.leader.compress(lambda *_: None)
             pair.learner.send(frame(deflate(encode(Kind.ACK, 1))))
             await until(lambda: pair.at_leader.closed)
-            assert re.search(r"compressed .*damaged", pair.at_leader.closed[0])
+            assert "checksum" in pair.at_leader.closed[0]
             assert len(pair.at_leader.packets) == 1
 
     on_loop(work())
