@@ -9,6 +9,7 @@ from tests.faults.zab.bodies import reconfiguration
 from tests.faults.zab.group import membership, membership_of
 from tests.faults.zab.rows import Rows
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.config.servers import PeerAddress
 from zkd.zab import outputs as o
 from zkd.zab.electing.lists import Served
 from zkd.zab.settings import StoredState, ZabSettings
@@ -47,8 +48,11 @@ class Stepped:
         stored = StoredState(sid, 1, 1, log.last() or 0, OLD + 2, new_id="b" * 16)
         stored = replace(stored, **{key: changes.pop(key) for key in STORED & changes.keys()})
         settings = ZabSettings(**{"tick_ms": TICK} | changes)
-        self.state = PeerState(stored, settings, log, members, seen, served)
+        self.state = self.start(stored, settings, log, members, seen, served)
         self.state.now_ms = BEGAN
+
+    def start(self, *arguments):
+        return PeerState(*arguments)
 
     def taken(self):
         """The outputs since the last call. A packet is (connection, kind, zxid, data, authinfo),
@@ -117,3 +121,16 @@ def reconfig(members):
 def without(outputs, *kinds):
     """The outputs, except those of these classes and the packets of these kinds."""
     return [one for one in outputs if (one[1] if type(one) is tuple else type(one)) not in kinds]
+
+
+def weighted(members, *weightless):
+    """`members` as one group, in which these voters have weight 0."""
+    voters = tuple(line.id for line in members.voters())
+    return replace(members, groups={1: voters}, weights=dict.fromkeys(weightless, 0))
+
+
+def relocated(members, sid, *hosts, port=2888):
+    """`members` with other addresses for server `sid`."""
+    addresses = tuple(PeerAddress(host, port, 3888) for host in hosts)
+    line = replace(members.servers[sid], addresses=addresses)
+    return replace(members, servers=members.servers | {sid: line})
