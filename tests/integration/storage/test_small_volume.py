@@ -23,7 +23,6 @@ from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
 from tests.harness.disks import mounted
 from tests.harness.ensemble import Ensemble
-from tests.harness.errors import codes_in
 from tests.harness.process_tree import still
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.servers import Server
@@ -203,7 +202,7 @@ def test_a_volume_that_release_1_1_has_filled_serves_again_and_rolls_back(
                 create(server.port, count, size)
             with suppress(OSError, AssertionError):
                 overwrite(server.port, 10, 2 * VOLUME_MB * MB, size)
-        until(lambda: "disk_full" in codes_in(server.log.read_text()))
+        until(lambda: "disk is full" in server.log.read_text())  # the words of that release
         server.kill()
 
         server.start()
