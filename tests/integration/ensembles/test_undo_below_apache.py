@@ -10,6 +10,7 @@ from kazoo.client import KazooClient
 
 from tests.harness.admin import Api
 from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.errors import assert_facts
 from tests.harness.servers import free_port
 from tests.integration.ensembles.scenes import cases
 
@@ -33,7 +34,9 @@ def restores(hosts: str, port: int) -> None:
         assert undo_deletion("/app")["created"] == 2
         assert (client.get("/app")[0], client.get("/app/config")[0]) == (b"kept", b"1")
         client.delete(client.create("/app/item-", sequence=True))
-        assert "zkd leader move" in undo_deletion("/app")["error"]
+        refusal = undo_deletion("/app")
+        assert refusal["code"] == "unavailable"
+        assert_facts(refusal["error"], "leader", "zkd")
         assert client.exists("/app") is None
 
 
