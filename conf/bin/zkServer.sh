@@ -1,6 +1,6 @@
 #!/bin/bash
 # Starts, stops and checks zkd, with the arguments of Apache ZooKeeper's zkServer.sh.
-# See docs/migration.md.
+# See docs/compatibility.md.
 zkd_script=$(command -p readlink -f -- "$0")
 # shellcheck source=conf/bin/zkEnv.sh
 . "${zkd_script%/*}/zkEnv.sh" || exit 1

@@ -10,6 +10,7 @@ import click
 from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options
+from zkd.cli.terminal import warn
 from zkd.ops.container import files
 from zkd.ops.container.health import fault
 
@@ -75,7 +76,7 @@ def health(live: bool, as_json: bool) -> None:
 
 
 def _prepared(id_from_hostname: bool) -> files.ConfigFile:
-    source = files.prepare(os.environ, os.uname().nodename if id_from_hostname else None)
+    source = files.prepare(os.environ, os.uname().nodename if id_from_hostname else None, warn)
     if names := files.ineffective_variables(os.environ, mounted=source.mounted):
         why = f"because {source.file} exists" if source.mounted else "in zkd"
         click.echo(printable(f"zkd: no effect {why}: {', '.join(names)}"), err=True)

@@ -119,6 +119,11 @@ def tell(text: str) -> None:
     print(wrapped(text, columns(sys.stderr)), file=sys.stderr, flush=True)
 
 
+def warn(text: str) -> None:
+    """Print a warning as one line on standard error."""
+    print(printable(f"zkd: warning: {text}"), file=sys.stderr, flush=True)
+
+
 def say(text: str) -> None:
     """Print a line on standard output, with escapes for what is not printable."""
     print(wrapped(printable(text), columns()), flush=True)

@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
-from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
 from zkd.cli.shell_session import Quit, Shell, run_lines
+from zkd.cli.terminal import warn
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient, read_properties
 from zkd.ops.client.session import Client, WatchedEvent, ZkError
@@ -62,7 +62,7 @@ def _parse(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
         if option in _FLAGS:
             options[option] = ""
         elif option not in _DEFAULTS:
-            _warn(f"ignoring the unknown option {option.partition('=')[0]}; usage: {_USAGE}")
+            warn(f"ignoring the unknown option {option.partition('=')[0]}; usage: {_USAGE}")
         elif words:
             options[option] = words.pop(0)
         else:
@@ -75,17 +75,13 @@ def _parse(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     return options, words
 
 
-def _warn(text: str) -> None:
-    print(printable(f"zkd: warning: {text}"), file=sys.stderr)
-
-
 def main(arguments: Sequence[str]) -> int:
     """Run zkCli.sh, and return the exit status. Raises OperatorError."""
     options, words = _parse(arguments)
-    values = read_flags("CLIENT_JVMFLAGS")
+    values = read_flags("CLIENT_JVMFLAGS", warn=warn)
     if file := options["-client-configuration"]:
         values |= read_properties(Path(file))
-    access = JavaClient(values).applied_to(Access(warn=_warn))
+    access = JavaClient(values).applied_to(Access(warn=warn))
     timeout_s = int(options["-timeout"]) / 1000
 
     def connect(hosts: str, listener: Callable[[WatchedEvent], None]) -> Client:

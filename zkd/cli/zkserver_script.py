@@ -19,7 +19,7 @@ from zkd.base import installation
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 from zkd.cli import explain
-from zkd.cli.terminal import tell
+from zkd.cli.terminal import tell, warn
 from zkd.ops.container.variables import read_flags
 from zkd.ops.local import daemon, data_folders
 
@@ -42,12 +42,12 @@ def main(arguments: Sequence[str]) -> int:
     return _ACTIONS[action](file)
 
 
-def _overrides(file: Path) -> dict[str, str]:
+def _overrides(file: Path, *, warns: bool = False) -> dict[str, str]:
     """The -D options for keys that the file does not set. Raises OperatorError."""
-    flags = read_flags("SERVER_JVMFLAGS")
+    written = configuration.examine(file).raw
+    flags = read_flags("SERVER_JVMFLAGS", written, warn if warns else None)
     if os.environ.get("ZOO_DATADIR_AUTOCREATE_DISABLE"):
         flags["datadir.autocreate"] = "false"
-    written = configuration.examine(file).raw
     return {name: text for name, text in flags.items() if name not in written}
 
 
@@ -95,7 +95,7 @@ def _start(file: Path) -> int:
         if pid := daemon.server_in(pid_file):
             print(f"already running as process {pid}.")
             return 1
-        overrides = _overrides(file)
+        overrides = _overrides(file, warns=True)
         config = configuration.load(file, overrides)
         with rights.private():
             data_folders.prepare(config)
@@ -190,7 +190,7 @@ def _print_command(file: Path) -> int:
 
 _ACTIONS: dict[str, Callable[[Path], int]] = {
     "start": _start,
-    "start-foreground": lambda file: _serve(file, _overrides(file)),
+    "start-foreground": lambda file: _serve(file, _overrides(file, warns=True)),
     "stop": _stop,
     "version": _version,
     "restart": lambda file: _stop(file) or _start(file),

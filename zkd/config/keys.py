@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -33,19 +34,32 @@ _NUMBERED_LINE = re.compile(r"(server|group|weight)[\W_]*([0-9]+)", re.IGNORECAS
 """What is meant as `server.1`: `server1`, `server-1`, `Server.1`."""
 
 _OFF = frozenset(("false", "no", "none", "want"))
+_ON = frozenset(("true",))
 _PROTECTIONS: dict[str, frozenset[str] | None] = {
     "allowSaslFailedClients": None,
     "DigestAuthenticationProvider.superDigest": None,
+    "digest.enabled": _OFF,
+    "enforce.auth.enabled": _OFF,
     "enforceQuota": _OFF,
     "forceSync": _OFF,
     "letAnySaslUserDoX": None,
+    "metricsProvider.ssl.need.client.auth": _OFF,
+    "portUnification": _ON,
+    "quorum.auth.learnerRequireSasl": _OFF,
+    "quorum.auth.serverRequireSasl": _OFF,
     "SASLAuthenticationProvider.superPassword": None,
+    "sessionRequireClientSASLAuth": _OFF,
     "skipACL": None,
     "snapshot.trust.empty": None,
+    "ssl.allowReverseDnsLookup": _ON,
     "ssl.clientAuth": _OFF,
+    "ssl.clientHostnameVerification": _OFF,
     "ssl.hostnameVerification": _OFF,
+    "ssl.quorum.allowReverseDnsLookup": _ON,
     "ssl.quorum.clientAuth": _OFF,
+    "ssl.quorum.clientHostnameVerification": _OFF,
     "ssl.quorum.hostnameVerification": _OFF,
+    "sslQuorum": _OFF,
     "superUser": None,
     "superUser.*": None,
     "X509AuthenticationProvider.superUser": None,
@@ -116,6 +130,8 @@ def takes_protection_away(key: Key, text: str) -> bool:
     if key.name not in _PROTECTIONS:
         return False
     values = _PROTECTIONS[key.name]
+    with suppress(ValueError):  # Java reads any unknown word as false
+        text = str(key.kind.read(text).value)
     return values is None or text.lower() in values
 
 

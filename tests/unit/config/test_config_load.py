@@ -282,6 +282,8 @@ def test_an_empty_address_is_loopback_as_in_java(tmp_path: Path, key: str, attri
         "ssl.hostnameVerification=false",
         "forceSync=no",
         "superUser.1=boss",
+        "ssl.hostnameVerification=off",
+        "portUnification=true",
     ],
 )
 def test_a_prefixed_line_takes_no_protection_away(tmp_path: Path, line: str) -> None:

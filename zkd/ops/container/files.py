@@ -34,7 +34,7 @@ class ConfigFile:
     overrides: Mapping[str, str]
 
 
-def source_of(environ: Mapping[str, str]) -> ConfigFile:
+def source_of(environ: Mapping[str, str], warn: variables.Warn | None = None) -> ConfigFile:
     """Return the configuration file that the variables select: a mounted file, or the path of a
     generated one. Nothing is written. Raises OperatorError."""
     file = Path(variables.value_of(environ, "ZOO_CONF_DIR") or "/conf") / NAME
@@ -49,23 +49,25 @@ def source_of(environ: Mapping[str, str]) -> ConfigFile:
         return ConfigFile(Path(data_dir).absolute() / NAME, False, {})
     # As in Apache ZooKeeper, a line of the file wins over a Java flag.
     written = configuration.examine(file).raw
-    added = variables.merged(variables.flags(environ))
+    added = variables.merged(variables.flags(environ, written=written, warn=warn))
     return ConfigFile(
         file, True, {name: setting.text for name, setting in added.items() if name not in written}
     )
 
 
 @rights.private()
-def prepare(environ: Mapping[str, str], hostname: str | None) -> ConfigFile:
+def prepare(
+    environ: Mapping[str, str], hostname: str | None, warn: variables.Warn | None = None
+) -> ConfigFile:
     """Write zoo.cfg unless it is mounted, and myid if a member lacks it. `hostname` gives the id
     in place of the variables. Raises OperatorError, and leaves both files as they were then."""
     my_id = variables.server_id(environ, hostname)
-    source = source_of(environ)
+    source = source_of(environ, warn)
     if source.mounted:
         refuse_requests(environ, configuration.examine(source.file, source.overrides).raw)
         _check(source.file, source.overrides, my_id, {})
         return source
-    given = variables.settings(environ, my_id.text if my_id else "1")
+    given = variables.settings(environ, my_id.text if my_id else "1", warn)
     settings = list(variables.merged(given).values())
     refuse_requests(environ, {setting.name: setting.text for setting in settings})
     before = _generated_before(source.file)

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.base.sasl.java_properties import JAAS_FILE, PROPERTY
 from zkd.config import keys
+from zkd.config.java_options import stays_dormant
 from zkd.config.reader import GivenKey, is_dynamic
 from zkd.storage.files import LOG_NAME, OLD_LOG_NAME
+
+Warn = Callable[[str], None]
 
 DEFAULT = "the container's defaults"
 """The origin of a setting that no variable gives."""
@@ -131,25 +134,45 @@ def keys_by_name(environ: Mapping[str, str]) -> Iterator[GivenKey]:
             yield GivenKey(key, text, name)
 
 
-def flags(environ: Mapping[str, str], names: Iterable[str] = FLAGS) -> Iterator[GivenKey]:
-    """The -D options of the Java flags that begin with `zookeeper.` or are keys of zkd. With a JAAS
-    file, the others are its properties."""
-    return flags_in((word, name) for name in names for word in value_of(environ, name).split())
+def flags(
+    environ: Mapping[str, str],
+    names: Iterable[str] = FLAGS,
+    written: Collection[str] = (),
+    warn: Warn | None = None,
+) -> Iterator[GivenKey]:
+    """Yield the settings in the Java options of the variables `names`; see `flags_in`."""
+    words = ((word, name) for name in names for word in value_of(environ, name).split())
+    return flags_in(words, written, warn)
 
 
-def flags_in(words: Iterable[tuple[str, str]]) -> Iterator[GivenKey]:
-    """Yield the settings in Java options, as `flags` describes them. `words` has each option with
-    the name of its variable."""
+def flags_in(
+    words: Iterable[tuple[str, str]], written: Collection[str] = (), warn: Warn | None = None
+) -> Iterator[GivenKey]:
+    """Yield the -D options that begin with `zookeeper.` or are keys of zkd. With a JAAS file, the
+    others are its properties.
+
+    `words` has each option with the name of its variable, and `written` the keys of zoo.cfg.
+    `warn` gets a message for each option that stays dormant (`zkd.config.java_options`).
+    """
     by_name = [GivenKey(m[1], m[2], where) for word, where in words if (m := _FLAG.fullmatch(word))]
     has_jaas = any(flag.name == JAAS_FILE for flag in by_name)
     for flag in by_name:
-        if flag.name.startswith(keys.PREFIX) or keys.find(flag.name):
-            yield GivenKey(flag.name.removeprefix(keys.PREFIX), flag.text, flag.where)
+        bare = flag.name.removeprefix(keys.PREFIX)
+        if stays_dormant(flag, by_name, written):
+            if warn is not None:
+                warn(
+                    f"{flag.where}: -D{flag.name} has no effect, as in Apache ZooKeeper; remove "
+                    f"it, or set {bare.removeprefix(keys.PREFIX)} in the configuration file"
+                )
+        elif bare != flag.name or keys.find(bare):
+            yield GivenKey(bare, flag.text, flag.where)
         elif has_jaas:
             yield GivenKey(PROPERTY + flag.name, flag.text, flag.where)
 
 
-def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
+def settings(
+    environ: Mapping[str, str], my_id: str = "1", warn: Warn | None = None
+) -> list[GivenKey]:
     """All settings for a generated zoo.cfg, each with the variable that gives it.
 
     Of two values for a key, ZOO_CFG_EXTRA wins over a variable, and that over a Java flag. Raises
@@ -158,7 +181,8 @@ def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
     usual = DEFAULTS | (BITNAMI_DEFAULTS if value_of(environ, "ZOO_SERVER_ID") else {})
     defaults = (GivenKey(key, text, DEFAULT) for key, text in usual.items())
     extra = [*keys_by_name(environ), *_pairs(environ, "ZOO_CFG_EXTRA", "KEY=VALUE")]
-    given = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
+    options = flags(environ, written=merged(extra), warn=warn)
+    given = merged([*defaults, *options, *_single(environ), *_servers(environ), *extra])
     if "dataLogDir" not in given and _has_log(LOG_VOLUME):
         given["dataLogDir"] = GivenKey("dataLogDir", str(LOG_VOLUME), DEFAULT)
     lines = [key.text for name, key in given.items() if re.fullmatch(r"server\.[0-9]+", name)]
@@ -262,7 +286,9 @@ def _numbered(word: str, number: int) -> GivenKey:
 _OF_EVERY_JVM = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS")
 
 
-def read_flags(variable: str) -> dict[str, str]:
+def read_flags(
+    variable: str, written: Collection[str] = (), warn: Warn | None = None
+) -> dict[str, str]:
     """Return the -D options that a JVM would get from `variable` and JVMFLAGS, without the prefix
     `zookeeper.`. Java's krb5.conf becomes the krb5.conf of this process. Raises OperatorError."""
     words = [(word, name) for name in _OF_EVERY_JVM for word in _unquoted(name)]
@@ -276,7 +302,7 @@ def read_flags(variable: str) -> dict[str, str]:
                 "list the options here",
                 code="unsupported",
             )
-    flags = flags_in(words)
+    flags = flags_in(words, written, warn)
     options = {name: flag.text for name, flag in merged(flags).items()}
     if krb5_conf := options.pop("java.security.krb5.conf", ""):
         os.environ["KRB5_CONFIG"] = krb5_conf
