@@ -352,7 +352,7 @@ groups:
         expr: zkd_exposed_files{right="read"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "the server's files are world-readable, which will prevent its next start"
+          summary: "the server's files are world-readable"
           action: "run zkd doctor files CONFIG on that host: it prints the command that fixes the permissions"
           runbook: docs/security.md#files-and-keys
 

@@ -20,7 +20,7 @@ def init(file: Path, my_id: int | None, empty: bool, as_json: bool) -> None:
 
     In an ensemble, --myid must match one of the server.N lines. Like zkServer-initialize.sh, the
     command also writes the empty file dataDir/initialize, which allows the first start with
-    db.autocreate=false.
+    datadir.autocreate=false or db.autocreate=false.
 
     A server that has data and no myid keeps its data, and gets only that file. The command refuses
     if new voters could form an empty ensemble without this server.

@@ -1,9 +1,9 @@
 """Finds the server's files that any user on the machine can read or write.
 
 They are looked for before a server starts, and now and then while it runs: a restored copy or a key
-made by hand may have any mode. A server does not start if every user may read its secrets or its
-znodes. Directories that every user may write to are warned of: containers often have their volumes
-like that.
+made by hand may have any mode. At its start, a server closes its own files in its data directories.
+It does not start if every user may still read its secrets or its znodes. Directories that every
+user may write to are warned of: containers often have their volumes like that.
 """
 
 from __future__ import annotations
@@ -12,17 +12,32 @@ import os
 import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cache
 from operator import attrgetter
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.config.model import Config
-from zkd.storage.files import LOG_NAME, OLD_LOG_NAME, SNAPSHOTS_NAME, TREES
+from zkd.storage.files import (
+    HISTORY_NAME,
+    LIVE_FILES,
+    LOG_NAME,
+    OLD_LOG_NAME,
+    SNAPSHOTS_NAME,
+    TREES,
+)
+from zkd.storage.repair.aside import SETS
 
 STATE = tuple(f"{name}*" for name in (LOG_NAME, OLD_LOG_NAME, TREES, f"{SNAPSHOTS_NAME}/"))
 """The files of dataDir and dataLogDir that hold znodes."""
+_OWN = (
+    *(pattern.partition("/")[0] for pattern in (*STATE, *LIVE_FILES)),
+    *(*SETS, HISTORY_NAME, "history.omit", "backup", "restore-*", "diverged.json"),
+    *("timeline.jsonl", "charts.jsonl", "zookeeper_audit.log*", "zookeeper-*-server-*.out"),
+)
+"""The glob patterns of what a server creates in dataDir and dataLogDir."""
 KEY_FILES = (
     "session_key",
     "login_config",
@@ -45,10 +60,23 @@ def key_files(config: Config) -> Iterator[Path]:
             yield path
 
 
-def open_state(folder: Path) -> Path | None:
-    """Return a file with znodes in a directory that every user may read, if there is one."""
-    paths = (path for pattern in STATE for path in folder.glob(pattern))
-    return next(filter(rights.open_to_others, paths), None)
+def closable(config: Config) -> list[Path]:
+    """Return the server's entries in its data directories that every user may read, and whose modes
+    this user can change. Other programs' files, myid and the PID file are left out."""
+    if config.datadir_public:
+        return []
+    folders = (config.data_dir, config.data_log_dir)
+    entries = {path for folder in folders for pattern in _OWN for path in folder.glob(pattern)}
+    entries.update(file for file in key_files(config) if file.parent in folders)
+    return sorted(path for path in entries if path.name != "myid" and _can_close(path))
+
+
+def _can_close(path: Path) -> bool:
+    try:
+        is_ours = not path.is_symlink() and os.geteuid() in (0, path.stat().st_uid)
+        return is_ours and rights.open_to_others(path) and not rights.is_read_only(path)
+    except OSError:  # a running server has removed the file
+        return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,15 +105,25 @@ def open_secrets(files: Iterable[Path]) -> Iterator[Exposure]:
 
 
 def readable(config: Config) -> Iterator[Exposure]:
-    """Secrets and znodes that every user may read: with these a server does not start."""
-    yield from open_secrets(key_files(config))
-    for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
-        found = open_state(folder)
-        if found is not None:
+    """Secrets and znodes that every user may read, unless `datadir.public` accepts that. A server
+    starts only if it can close them."""
+    folders = dict.fromkeys((config.data_dir, config.data_log_dir))
+    closed_at_start = cache(lambda: set(closable(config)))
+
+    def will_close(path: Path) -> bool:
+        return not path.is_symlink() and not closed_at_start().isdisjoint((path, path.parent))
+
+    for secret in open_secrets(key_files(config)):
+        if not (config.datadir_public and any(map(secret.path.is_relative_to, folders))):
+            yield replace(secret, starts=will_close(secret.path))
+    for folder in () if config.datadir_public else folders:
+        paths = (path for pattern in STATE for path in folder.glob(pattern))
+        if found := min(filter(rights.open_to_others, paths), key=will_close, default=None):
             yield Exposure(
                 "any user on this machine can read the znodes, regardless of their ACLs",
                 found,
                 f"chmod -R o= {shlex.quote(str(folder))}",
+                starts=will_close(found),
             )
 
 
@@ -113,8 +151,10 @@ def writable(config: Config) -> Iterator[Exposure]:
             )
 
 
-def refuse_open_files(config: Config) -> None:
-    """Raises OperatorError for a key or state that everybody on this machine may read."""
+def refuse_open_files(config: Config, *, after_closing: bool = False) -> None:
+    """Raise OperatorError for a key or state that every user may read. Files that the server can
+    close count only `after_closing`."""
     for found in readable(config):
-        mend = "; ".join(filter(None, (found.command, found.advice)))
-        raise OperatorError(found.what, str(found.path), mend, code="files_exposed")
+        if after_closing or not found.starts:
+            mend = "; ".join(filter(None, (found.command, found.advice)))
+            raise OperatorError(found.what, str(found.path), mend, code="files_exposed")

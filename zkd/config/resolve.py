@@ -286,6 +286,10 @@ def _check_dangers(settings: Settings) -> None:
             "skipACL=yes: ACLs are not checked; every client can read, change and delete everything"
         )
         settings.add(Level.DANGER, "skipACL", what, "remove the line", code="unsafe_value")
+    if values.get("datadir_public", False):
+        what = "datadir.public=true: local users may be able to read all znodes and the session key"
+        mend = "use a file system with private file modes, and remove the line"
+        settings.add(Level.WARNING, "datadir.public", what, mend, code="unsafe_value")
     if values.get("snapshot_trust_empty", False):
         what = "snapshot.trust.empty=true hides the loss of snapshots"
         settings.add(

@@ -280,9 +280,12 @@ def _files(config: Config) -> Iterator[Risk]:
     if config.source is not None and secret and rights.open_to_others(config.source):
         what = "any user on this machine can read the secrets in this file"
         yield Risk("D", str(config.source), what, f"chmod o= {config.source}")
+    if config.datadir_public:
+        what = "any user on this machine may be able to read the znodes"
+        yield Risk("D", "datadir.public", what, "use a file system with private file modes")
     for path in exposures.key_files(config):
         if rights.open_to_others(path):
-            what = "any user on this machine can read this key, so the server refuses to start"
+            what = "any user on this machine can read this key"
             yield Risk("D", str(path), what, f"chmod o= {path}")
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
         if folder.is_dir() and folder.stat().st_mode & stat.S_IWOTH:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
+from zkd.base.system.file_systems import NOT_SUPPORTED, Feature, unsuitable
 
 LOG_NAME = "transactions.db"
 """The name of the transaction log, in dataLogDir."""
@@ -40,7 +41,8 @@ MEMBERS_NAME = "members.json"
 IDENTITY_NAME = "identity.json"
 PROGRESS_NAME = "progress.json"
 PERMIT_NAME = "initialize"
-"""A file in dataDir that lets a server with db.autocreate=false start without data, once."""
+"""A file in dataDir that lets a server start without data in spite of datadir.autocreate=false, or
+once in spite of db.autocreate=false."""
 END_SESSIONS_NAME = "end-sessions"
 """A file in dataDir that makes the next process that opens the data end all sessions, once."""
 SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
@@ -123,6 +125,8 @@ class DirectoryLock:
         except OSError as e:
             holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
+            if e.errno in NOT_SUPPORTED:
+                raise unsuitable(self.path.parent, Feature.LOCKS) from e
             raise self._taken(holder or "unknown") from e
         with contextlib.suppress(OSError):  # on a full disk, the lock works without the process ID
             os.ftruncate(fd, 0)
@@ -168,8 +172,9 @@ def is_locked(directory: Path) -> bool:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
-    except FileNotFoundError:
-        pass
+    except OSError as error:
+        if not isinstance(error, FileNotFoundError) and error.errno not in NOT_SUPPORTED:
+            raise
     return False
 
 

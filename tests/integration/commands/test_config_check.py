@@ -47,6 +47,7 @@ REFUSED = {
         "dataDir={f}/new datadir.autocreate=false",
         "directory_missing datadir.autocreate",
     ),
+    "empty mount point": ("datadir.autocreate=false", "no_data datadir.autocreate"),
     "no data": ("db.autocreate=false", "no_data db.autocreate"),
     "Apache's data": ("dataDir={f}/apache", "apache_data import"),
     "other dataLogDir": ("dataDir={f}/tree", "log_missing dataLogDir"),

@@ -1,4 +1,4 @@
-"""What a server writes is its user's alone, and one that others may read does not start."""
+"""What a server writes is its user's alone, and a start closes or refuses open files."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.harness import wire
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from zkd import cli
-from zkd.base.system.rights import writable_by_others
+from zkd.base.system.rights import open_to_others, writable_by_others
 from zkd.cli.snapshot import snapshot
 from zkd.config import load
 from zkd.config.exposures import Exposure, writable
@@ -54,12 +54,26 @@ def test_all_that_a_server_writes_is_its_users_alone() -> None:
         assert [path for path in written if path.is_file() and mode(path) & 0o077] == []
 
 
+def test_a_start_closes_the_files_that_a_script_has_opened() -> None:
+    with running({"audit.enable": "true"}) as server:
+        server.client().create("/a", b"kept")
+        assert CliRunner().invoke(snapshot, ["--data", str(server.data_dir)]).exit_code == 0
+        server.stop()
+        (server.data_dir / "notes").touch()
+        server.folder.chmod(0o755)
+        subprocess.run(["chmod", "-R", "777", server.data_dir], check=True)
+        server.start()
+        assert server.client().get("/a")[0] == b"kept"
+        assert [one.name for one in server.data_dir.rglob("*") if open_to_others(one)] == ["notes"]
+        assert "files.closed" in server.log.read_text()
+
+
 @pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("name", ["tree-1.db", "session.key"])
-def test_a_server_whose_files_everybody_may_read_does_not_start(name: str) -> None:
+def test_a_server_with_an_open_key_outside_its_directories_does_not_start() -> None:
     with running() as server:
         server.stop()
-        opened = server.data_dir / name
+        opened = server.data_dir / "session.key"
+        opened.symlink_to(opened.rename(server.folder / "shared.key"))
         for path, rights in ((server.folder, 0o755), (server.data_dir, 0o755), (opened, 0o644)):
             path.chmod(rights)
         with pytest.raises(ServerFailed, match="code: files_exposed") as refused:
@@ -71,7 +85,7 @@ def test_a_server_whose_files_everybody_may_read_does_not_start(name: str) -> No
         server.start()
 
 
-def test_a_running_server_warns_of_what_would_keep_it_from_its_next_start(
+def test_a_running_server_warns_of_files_that_every_user_can_read(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     """The log, `zkd status` and `zkd doctor` name the command that mends it."""
@@ -85,7 +99,7 @@ def test_a_running_server_warns_of_what_would_keep_it_from_its_next_start(
         until(lambda: mend in server.log.read_text())
         log = server.log.read_text()
         (warning,) = (x for x in log.splitlines() if "files.exposed" in x and mend in x)
-        assert "next_start=refused" in warning
+        assert "next_start=possible" in warning
         assert cli.main(["status", "-s", server.hosts, "--json"]) == 0
         (one,) = json.loads(capfd.readouterr().out)["servers"]
         assert one["exposed_files"].startswith(mend)

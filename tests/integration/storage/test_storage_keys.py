@@ -144,10 +144,8 @@ def test_a_missing_folder_or_database_is_not_made_if_so_configured(
     settings = {**ONE, key: "false", "dataDir": str(data)}
     with pytest.raises(ServerFailed, match=key), Server(settings):
         pass
-    if key == "db.autocreate":
-        (data / "initialize").touch()
-    else:
-        data.mkdir()
+    data.mkdir(exist_ok=True)
+    (data / "initialize").touch()
     with Server(settings) as server:
         created(server, "/n").close()
 

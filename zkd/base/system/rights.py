@@ -62,11 +62,24 @@ def open_log(path: Path, before: os.stat_result | None) -> int:
 def open_to_others(path: Path) -> bool:
     """Return whether the modes of a file and of its directories let every user read the file."""
     try:
-        if not path.stat().st_mode & stat.S_IROTH:
-            return False
-        return all(folder.stat().st_mode & stat.S_IXOTH for folder in path.resolve().parents)
+        return bool(path.stat().st_mode & stat.S_IROTH) and others_can_enter(path.resolve().parent)
     except OSError:  # it is not there, or not for us to see
         return False
+
+
+def others_can_enter(folder: Path) -> bool:
+    """Return whether every user can enter a directory and its parents. Raises OSError."""
+    real = folder.resolve()
+    return all(one.stat().st_mode & stat.S_IXOTH for one in (real, *real.parents))
+
+
+def close_to_others(path: Path) -> None:
+    """Do what `chmod o=` does, but follow no link. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        os.fchmod(descriptor, stat.S_IMODE(os.fstat(descriptor).st_mode) & ~stat.S_IRWXO)
+    finally:
+        os.close(descriptor)
 
 
 # -- what this user may not do, and what to type ---------------------------------------------------
@@ -164,7 +177,7 @@ def writable_by_others(path: Path) -> Path | None:
         for folder in (real, *real.parents):
             mode = folder.stat().st_mode
             theirs = mode & stat.S_IWOTH and (folder == real or not mode & stat.S_ISVTX)
-            if theirs and all(f.stat().st_mode & stat.S_IXOTH for f in (folder, *folder.parents)):
+            if theirs and others_can_enter(folder):
                 return folder
     except OSError:
         pass

@@ -256,7 +256,11 @@ class BasicSettings:
         "Always send learners a full snapshot (for testing).",
     )
     datadir_autocreate: bool = setting(
-        "datadir.autocreate", kinds.FLAG, True, "Create dataDir and dataLogDir if they are missing."
+        "datadir.autocreate",
+        kinds.FLAG,
+        True,
+        "Create dataDir and dataLogDir if they are missing. If false, the server also refuses an "
+        "empty directory, such as a mount point, unless `zkd init` has prepared it.",
     )
     db_autocreate: bool = setting(
         "db.autocreate",

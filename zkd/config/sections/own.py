@@ -231,6 +231,13 @@ class OwnSettings:
         "Principal in sasl.keytab that clients authenticate to, such as zookeeper/HOST.",
         default_text="any principal in the keytab",
     )
+    datadir_public: bool = own(
+        "datadir.public",
+        kinds.BOOL,
+        False,
+        "Accept that every local user can read dataDir and dataLogDir, as on a share with fixed "
+        "file modes.",
+    )
     runtime_dir: Path = own(
         "runtime.dir",
         kinds.PATH,

@@ -15,6 +15,7 @@ from itertools import islice
 from pathlib import Path
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.file_systems import require_features
 from zkd.base.system.files import replace_bytes
 from zkd.base.system.ownership import make_folder
 from zkd.config import Config, ConfigError
@@ -128,6 +129,7 @@ def import_folders(
         _require_log(source)
     before, epochs = source.file_states(), source.epochs()
     for folder in (data_dir, log_dir):
+        require_features(folder)
         make_folder(folder)
     with restore.locked(data_dir, log_dir), restore.writing(data_dir), ExitStack() as stack:
         roll_back(Folders(data_dir, log_dir))

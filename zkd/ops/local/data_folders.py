@@ -1,4 +1,4 @@
-"""Creates a server's data directories at startup, and checks their owner and permissions.
+"""Creates a server's data directories at startup, and checks their file system and permissions.
 
 An error is found here before any process starts, so that it is one message.
 """
@@ -6,15 +6,27 @@ An error is found here before any process starts, so that it is one message.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError, system_code
-from zkd.base.system import rights
+from zkd.base.system import file_systems, rights
 from zkd.base.system.ownership import make_folder
 from zkd.config import exposures
-from zkd.storage.files import LOCK_NAME, LOG_NAME, MARK_NAME, VALUES
+from zkd.storage.files import (
+    IDENTITY_NAME,
+    LOCK_NAME,
+    LOG_NAME,
+    MARK_NAME,
+    OLD_LOG_NAME,
+    PERMIT_NAME,
+    TREES,
+    VALUES,
+)
+from zkd.storage.repair.aside import SETS
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -30,14 +42,32 @@ WRITTEN = (
     "tree-*.db",
 )
 """The patterns of the names in dataDir and dataLogDir that a server opens for writing."""
+_APACHE = "version-2"
+_INITIALIZED = (
+    PERMIT_NAME,
+    _APACHE,
+    f"{LOG_NAME}*",
+    MARK_NAME,
+    OLD_LOG_NAME,
+    f"{TREES}*",
+    IDENTITY_NAME,
+    *SETS,
+)
+"""The patterns of the names that tell a volume from an empty mount point. myid and the lock file do
+not, because provisioning scripts and commands also write them into a mount point."""
 
 
 def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> None:
     """Make the directories with `make`. Raises OperatorError if the server could not use them or
-    their files, or if everybody may read what is in there."""
-    for key, folder in (("dataDir", config.data_dir), ("dataLogDir", config.data_log_dir)):
+    their files, or if every user may read a file that `close_files` cannot close."""
+    folders = {config.data_dir: "dataDir"}
+    folders.setdefault(config.data_log_dir, "dataLogDir")
+    for folder, key in folders.items():
         try:
-            _make(key, folder, config.datadir_autocreate, make)
+            if not config.datadir_autocreate:
+                _refuse_uninitialized(key, folder, config)
+            _refuse_file_system(key, folder, config)
+            _make(key, folder, make)
             if folder.exists():
                 _refuse_unusable(key, folder)
         except PermissionError as error:
@@ -50,7 +80,44 @@ def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> Non
     exposures.refuse_open_files(config)
 
 
-def _make(key: str, folder: Path, may_be_made: bool, make: Callable[[Path], object]) -> None:
+def _refuse_uninitialized(key: str, folder: Path, config: Config) -> None:
+    """Raise OperatorError for a directory that is missing, or that may be an empty mount point.
+    Apache ZooKeeper demands its subdirectory version-2 for this purpose."""
+    has_tree = any(config.data_dir.glob(TREES))
+    if folder.exists():
+        if not os.access(folder, os.R_OK | os.X_OK):  # reported with its own remedy
+            return
+        is_first_start = not has_tree and (config.data_dir / PERMIT_NAME).exists()
+        if is_first_start or any(any(folder.glob(pattern)) for pattern in _INITIALIZED):
+            return
+    mend = f"for a new server, run: zkd init {shlex.quote(str(config.source or 'CONFIG'))}"
+    if has_tree:
+        mend = f"if the log is lost for good, create the file {folder / PERMIT_NAME}"
+    state = "has no data" if folder.exists() else "is missing"
+    raise OperatorError(
+        f"{key} {state}, and datadir.autocreate is false",
+        str(folder),
+        f"check that the volume is mounted; {mend}",
+        code="no_data" if folder.exists() else "directory_missing",
+    )
+
+
+def _refuse_file_system(key: str, folder: Path, config: Config) -> None:
+    has_modes = file_systems.Feature.MODES not in file_systems.require_features(folder)
+    if has_modes or config.datadir_public:
+        return
+    if rights.others_can_enter(file_systems.nearest_directory(folder)):
+        raise OperatorError(
+            f"the file system of {key} has fixed file modes, with which any user on this machine "
+            "can read the znodes",
+            str(folder),
+            "mount it with private modes (for SMB, file_mode=0600,dir_mode=0700), or accept the "
+            "risk with datadir.public=true",
+            code="files_exposed",
+        )
+
+
+def _make(key: str, folder: Path, make: Callable[[Path], object]) -> None:
     if folder.is_dir():
         return
     if folder.exists() or folder.is_symlink():
@@ -60,13 +127,6 @@ def _make(key: str, folder: Path, may_be_made: bool, make: Callable[[Path], obje
             str(folder),
             "move the file away, or choose another directory",
             code="not_a_directory",
-        )
-    if not may_be_made:
-        raise OperatorError(
-            "the data directory is missing and datadir.autocreate is false",
-            str(folder),
-            "create the directory, or set datadir.autocreate=true",
-            code="directory_missing",
         )
     try:
         make(folder)
@@ -117,6 +177,38 @@ def _refuse_closed_files(config: Config) -> None:
         if not os.access(path, os.R_OK) and (rights.obstacle(path) != path or path.exists()):
             what = f"this user cannot read the file specified by {key}"
             raise OperatorError(what, str(path), rights.how_to_open(path), code="permission_denied")
+
+
+def close_files(config: Config, log: Log) -> None:
+    """Close the server's files to other users, for example after a script's `chmod -R`. Raises
+    OperatorError if secrets or znodes remain open."""
+    if not any(exposures.readable(config)):
+        return
+    paths = exposures.closable(config)
+    for path in paths:
+        with suppress(OSError):  # the refusal names the file
+            rights.close_to_others(path)
+    exposures.refuse_open_files(config, after_closing=True)
+    log.warning(
+        "files.closed", folder=str(config.data_dir), files=len(paths),
+        what="any user on this machine could read the server's files, so their modes were changed",
+        mend="keep scripts from changing these modes; if other users have had access to this "
+        "machine, create a new session key",
+    )  # fmt: skip
+
+
+def warn_not_emptied(config: Config, log: Log) -> None:
+    """Log a warning if an empty version-2 is newer than the log. Somebody has then tried to empty
+    the server in Apache ZooKeeper's way, as `zkServer-initialize.sh --force` does."""
+    apache = config.data_dir / _APACHE
+    with suppress(OSError):
+        is_newer = apache.stat().st_mtime > (config.data_log_dir / LOG_NAME).stat().st_mtime
+        if is_newer and not any(apache.iterdir()):
+            log.warning(
+                "data.not_emptied", folder=str(apache),
+                what="zkd keeps its data outside version-2, so the server still has its znodes",
+                mend="to empty the server, stop it and run: zkd init CONFIG --empty",
+            )  # fmt: skip
 
 
 def warn_root(config: Config, log: Log) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from zkd import config as configuration
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights
+from zkd.base.system.file_systems import require_features
 from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config, remembered
@@ -150,6 +151,7 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
 
 def _make(folder: Path) -> bool:
     """Create a directory, and return whether it was missing."""
+    require_features(folder)
     with os_errors_as("cannot be created", folder):
         return make_folder(folder)
 

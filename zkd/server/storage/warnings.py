@@ -135,20 +135,24 @@ class ExposedFiles:
         self._config = config
         self._known: dict[str, exposures.Exposure] = {}
         """The permission problems found by the last check, by the command that corrects each."""
+        self._counts: dict[str, int] = {}
         self._next = 0.0
 
     def counts(self) -> dict[str, int]:
         """Count the files that every user may "read" or "write", omitting zeros. Thread-safe."""
-        kinds = ["write" if exposure.starts else "read" for exposure in self._known.values()]
-        return {kind: kinds.count(kind) for kind in kinds}
+        return self._counts
 
     def check(self, now: float) -> None:
         """Log files that have become accessible to every user, at most every EXPOSED_EVERY_S."""
         if now < self._next:
             return
         self._next = now + EXPOSED_EVERY_S
-        exposed = (*exposures.readable(self._config), *exposures.writable(self._config))
-        current = {exposure.command: exposure for exposure in exposed}
+        exposed = {
+            "read": {one.command: one for one in exposures.readable(self._config)},
+            "write": {one.command: one for one in exposures.writable(self._config)},
+        }
+        self._counts = {right: len(found) for right, found in exposed.items() if found}
+        current = exposed["read"] | exposed["write"]
         for exposure in [
             exposure for command, exposure in current.items() if command not in self._known
         ]:

@@ -1,5 +1,5 @@
 """`zkd config check`: runs those steps of a server's startup that can reject a configuration. No
-step creates a file or keeps a port, so the check can run beside a running server."""
+step leaves a file or keeps a port, so the check can run beside a running server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import network, rights, service_user
 from zkd.base.system.network import SocketAddress
 from zkd.base.system.service_user import ServiceUser
-from zkd.config import Config, Finding, Level, runtime
+from zkd.config import Config, Finding, Level, exposures, runtime
 from zkd.config.derived import own_addresses, serves_tls, storage_settings
 from zkd.config.tls.contexts import Stores, admin_context, server_context
 from zkd.ops.local import data_folders
@@ -50,6 +50,8 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
     steps: list[tuple[Level, str, Callable[[Config], object]]] = [
         (Level.ERROR, "log.config", _log),
         (Level.ERROR, "dataDir", partial(data_folders.prepare, make=rights.try_making)),
+        (Level.ERROR, "dataDir", _open_files),
+        (Level.WARNING, "dataDir", _files_to_close),
         (Level.ERROR, "dataDir", _data),
         (Level.ERROR, "clientPort", _ports),
         # A unit may grant the other user a capability.
@@ -106,6 +108,16 @@ def _log(config: Config) -> None:
         for output in log_settings.read_settings(config.log_config).outputs:
             with _as_server(config):
                 log_settings.try_sink(output, config.name)
+
+
+def _open_files(config: Config) -> None:
+    with _as_server(config), suppress(OSError):  # root could close more files than this user
+        exposures.refuse_open_files(config)
+
+
+def _files_to_close(config: Config) -> None:
+    with suppress(OSError):  # `prepare` has reported an OSError
+        exposures.refuse_open_files(config, after_closing=True)
 
 
 def _data(config: Config) -> None:

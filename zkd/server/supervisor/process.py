@@ -651,6 +651,8 @@ def run(
     title("supervisor", config.name)
     with rights.private():
         data_folders.prepare(config)
+        data_folders.close_files(config, log)
+        data_folders.warn_not_emptied(config, log)
         data_folders.warn_root(config, log)
         with temporary_folder(config.data_dir):
             return Supervisor(

@@ -26,6 +26,8 @@ REPLACED, UNDONE, FOUND = "replaced", "undone", "found"
 replaced, and foreign files that were found under the names of open ones."""
 RESCUED: Final = "rescued"
 """The name prefix of a subdirectory with a copy of a tree that a leader's snapshot replaced."""
+SETS: Final = tuple(f"{kind}-[0-9]*-[0-9]*" for kind in (REPLACED, UNDONE, FOUND, RESCUED))
+"""The glob patterns of all these subdirectories."""
 ABOUT: Final = "about.json"
 """The file, in a directory of replaced files, with the last zxid common to old and new data."""
 _NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")

@@ -27,6 +27,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed
+from zkd.base.system.file_systems import require_features
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.storage import database, identity
@@ -146,6 +147,7 @@ def restore(
             "there is no such snapshot", str(snapshot), "see `zkd snapshot`", code="not_found"
         )
     for folder in (data_dir, log_dir):
+        require_features(folder)
         make_folder(folder)
     with locked(data_dir, log_dir), ExitStack() as stack:
         aside.roll_back(aside.Folders(data_dir, log_dir))

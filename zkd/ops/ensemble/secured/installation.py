@@ -48,7 +48,7 @@ from zkd.ops.local import listeners, units
 from zkd.ops.local.first_directories import put_data_aside
 from zkd.ops.local.processes import folder_of_server
 from zkd.plugins.checking import check_plugins, with_contradictions
-from zkd.storage.files import is_locked
+from zkd.storage.files import PERMIT_NAME, is_locked
 from zkd.zab.quorum import verifier_of
 
 _LOOK_AGAIN_S = 0.2
@@ -176,7 +176,7 @@ def _clear(member: MemberFiles, *, empty: bool, by_systemd: bool) -> Iterator[st
 
 
 def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
-    """Create the data directories and myid, for the server's user."""
+    """Initialize the data directories as `zkd init` does, for the server's user."""
     directories = dict.fromkeys((member.data_dir, member.log_dir))
     for directory in directories:
         make_directory(directory, user)
@@ -186,6 +186,8 @@ def _prepare_data(member: MemberFiles, user: pwd.struct_passwd | None) -> None:
             with (same / names.MYID).open("x") as file:
                 file.write(f"{member.id}\n")
             adopt(same / names.MYID)
+            with suppress(FileExistsError):
+                (same / PERMIT_NAME).touch(exist_ok=False)  # follows no link
             make_durable(same / names.MYID)
     for directory in directories:
         give_to_owner(directory)
