@@ -4,8 +4,13 @@
 
 PATH=${PATH:-/usr/local/bin:/usr/bin:/bin}
 
+# The environment files may use these variables of Apache ZooKeeper's scripts.
+ZOOBIN=$(command -p dirname -- "$0")
+ZOOBINDIR=$(CDPATH='' cd -- "$ZOOBIN" && pwd)
+ZOOKEEPER_PREFIX=$ZOOBINDIR/..
+
 # A link in PREFIX/bin keeps the layout of Apache ZooKeeper's archive: PREFIX/conf and PREFIX/logs.
-zkd_prefix=$(command -p dirname -- "$0")/..
+zkd_prefix=$ZOOKEEPER_PREFIX
 [ -d "$zkd_prefix/conf" ] || zkd_prefix=
 
 if [ "${1-}" = --config ] && [ $# -ge 2 ]; then
@@ -15,10 +20,20 @@ fi
 ZOOCFGDIR=${ZOOCFGDIR:-${zkd_prefix:+$zkd_prefix/conf}}
 ZOOCFGDIR=${ZOOCFGDIR:-/etc/zkd}
 
-for zkd_file in zookeeper-env.sh java.env; do
-    # shellcheck source=/dev/null
-    if [ -f "$ZOOCFGDIR/$zkd_file" ]; then . "$ZOOCFGDIR/$zkd_file"; fi
-done
+# shellcheck source=/dev/null
+if [ -f "$ZOOCFGDIR/zookeeper-env.sh" ]; then . "$ZOOCFGDIR/zookeeper-env.sh"; fi
+
+# java.env sees the whole path in ZOOCFG, and may still change ZOOCFG or ZOOCFGDIR.
+zkd_name=${ZOOCFG:-zoo.cfg}
+case $zkd_name in
+    */*) zkd_path=$zkd_name ;;
+    *) zkd_path=$ZOOCFGDIR/$zkd_name ;;
+esac
+ZOOCFG=$zkd_path
+# shellcheck source=/dev/null
+if [ -f "$ZOOCFGDIR/java.env" ]; then . "$ZOOCFGDIR/java.env"; fi
+if [ "${ZOOCFG-}" = "$zkd_path" ]; then ZOOCFG=$zkd_name; fi
+
 ZOO_LOG_DIR=${ZOO_LOG_DIR:-${zkd_prefix:+$zkd_prefix/logs}}
 export ZOOCFGDIR ZOOCFG ZOOPIDFILE ZOO_LOG_DIR ZOO_DATADIR_AUTOCREATE_DISABLE
 export JVMFLAGS SERVER_JVMFLAGS CLIENT_JVMFLAGS

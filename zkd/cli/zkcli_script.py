@@ -15,7 +15,9 @@ from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
+from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import Quit, Shell, run_lines
+from zkd.cli.shell_text import Arguments
 from zkd.cli.terminal import warn
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient, read_properties
@@ -39,6 +41,7 @@ class _ZkCli(Shell):
 
     waits: bool = False
     _path: str | None = field(default=None, init=False)
+    _leaves_session: bool = field(default=False, init=False)
 
     def _run(self, words: list[str]) -> None:
         self._path = next((word for word in words if word.startswith("/")), None)
@@ -46,6 +49,18 @@ class _ZkCli(Shell):
             super()._run(words)
         except Tolerated as error:
             self.err(str(error))
+        except Quit:
+            self._leaves_session = False
+            raise
+        if words[0] == "create" and Arguments(words[1:], COMMANDS["create"].options).has("e"):
+            self._leaves_session = True
+
+    def finish(self) -> None:
+        """Close the session, unless it may have ephemeral znodes. Without `quit`, zkCli lets its
+        session expire, so those znodes outlive the command."""
+        self.print_watches = False  # scripts take the result from the last line
+        if not self._leaves_session:
+            self.close()
 
     def _wait_connected(self) -> None:
         client, end = self.client, time.monotonic() + self.connect_timeout_s
@@ -107,5 +122,4 @@ def main(arguments: Sequence[str]) -> int:
 
         return interact(shell, always=True)
     finally:
-        shell.print_watches = False  # scripts take the result from the last line
-        shell.close()
+        shell.finish()

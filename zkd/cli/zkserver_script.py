@@ -25,6 +25,8 @@ from zkd.ops.local import daemon, data_folders
 
 PID_NAME = "zookeeper_server.pid"
 LOG_DIR = Path("/var/log/zkd")
+_MAIN_CLASS = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+"""Init scripts and watchdogs search command lines for parts of this name, and for zoo.cfg."""
 _OUTPUT_SHOWN = 4096
 """How many bytes of its output explain a failed start."""
 
@@ -82,7 +84,7 @@ def _serve(file: Path, overrides: dict[str, str], ready: Callable[[], None] | No
 
     sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__  # a log must outlast a full disk
     try:
-        return run(str(file), overrides, ready)
+        return run(str(file), overrides, ready, title_suffix=f"{_MAIN_CLASS} {file}")
     except OperatorError as error:
         tell(explain(error))
         return 2 if isinstance(error, configuration.ConfigError) else 1

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import apache, certificates, kerberos
+from tests.harness import apache, certificates, kerberos, wire
 from tests.harness.commands import NOBODY, as_nobody
 from tests.harness.errors import raises
 from tests.harness.process_tree import descendants, lives, wait_gone
@@ -28,6 +28,7 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, mode
 from zkd.base.errors import OperatorError
+from zkd.base.jute.protocol import Err
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient
 from zkd.ops.container.variables import read_flags
@@ -415,6 +416,29 @@ def test_no_server_remains_without_its_pid_file(own: Site) -> None:
     failed = (1, ["Starting zookeeper ... FAILED TO WRITE PID"])
     assert own.server("start", ZOOPIDFILE=str(own.folder / "run" / "zk.pid")) == failed
     assert own.server("status") == own.status(NOT_RUNNING)
+
+
+def test_the_habits_of_other_scripts_keep_working(site: Site) -> None:
+    pid = site.start()
+    searched = f"org.apache.zookeeper.server.quorum.QuorumPeerMain {site.folder}/.*conf/zoo.cfg"
+    titles = {one: Path(f"/proc/{one}/cmdline").read_text() for one in (pid, *descendants(pid))}
+    assert [one for one in titles if re.search(searched, titles[one].replace("\0", " "))] == [pid]
+    assert titles[pid].startswith("zkd: supervisor [zoo]") == (site.kind == "zkd")
+    site.address += ","
+    assert site.client(typed="create -e /gone\nquit\n")[0] == 0
+    assert site.client("-timeout", "60000", "create", "-e", "/stays")[0] == 0
+    with wire.Client(site.port) as other:
+        for path, error in (("/stays", Err.NODE_EXISTS), ("/gone", 0)):
+            other.begin(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))
+            assert other.next().err == error
+    assert site.server("stop") == STOPPED
+
+
+def test_java_env_sees_the_variables_of_apaches_scripts(own: Site) -> None:
+    own.write("java.env", 'printf "%s\\n" "$ZOOBINDIR" "$ZOOKEEPER_PREFIX" "$ZOOCFG"; ZOOCFGDIR=/x')
+    _, lines = own.server("print-cmd")
+    assert lines[:3] == [f"{own.folder}/bin{rest}" for rest in ("", "/..", "/../conf/zoo.cfg")]
+    assert lines[3].endswith(" /x/zoo.cfg")
 
 
 def test_stop_spares_a_process_that_has_got_the_pid(own: Site) -> None:

@@ -167,6 +167,7 @@ def test_data_of_apache_zookeeper_leads_to_the_migration(
     config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (config.parent / "data" / "version-2").mkdir(parents=True)
+    (config.parent / "data" / "version-2" / "snapshot.0").touch()
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
     said = capsys.readouterr().err
     assert "docs/migration.md" in said

@@ -41,9 +41,13 @@ def joined(host: str, port: int | str) -> str:
 
 
 def split(hosts: str) -> tuple[list[str], str]:
-    """The addresses in a connect string, and its chroot with the slash (empty without one)."""
+    """The addresses in a connect string, and its chroot with the slash (empty without one). As in
+    Apache ZooKeeper, empty entries are ignored; a list of only such entries is one invalid address.
+    """
     servers, slash, chroot = hosts.partition("/")
-    return [server.strip() for server in servers.split(",")], slash + chroot
+    return [server.strip() for server in servers.split(",") if server.strip()] or [
+        ""
+    ], slash + chroot
 
 
 def config_in(server: str) -> Path | None:

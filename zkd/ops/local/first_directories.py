@@ -7,6 +7,7 @@ member that has data and lacks only myid gets that file, unless empty servers co
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,7 +36,7 @@ from zkd.storage.snapshots.restore import files_of, later_snapshots, locked
 from zkd.zab.quorum import verifier_of
 
 MYID = "myid"
-_DATA = (LOG_NAME, OLD_LOG_NAME, TREES, APACHE)
+_DATA = (LOG_NAME, OLD_LOG_NAME, TREES)
 _KNOWN = (IDENTITY_NAME, MEMBERS_NAME, PROGRESS_NAME, "diverged.json")
 """The files in which a member remembers its ensemble."""
 _HAS_DATA = "this directory already contains server data"
@@ -79,6 +80,16 @@ def data_in(folder: Path) -> Iterator[Path]:
     """Yield the files of a server's data in a directory."""
     for pattern in _DATA:
         yield from folder.glob(pattern)
+    if _has_apache_data(folder):
+        yield folder / APACHE
+
+
+def _has_apache_data(folder: Path) -> bool:
+    """Whether version-2 may have files. zkServer-initialize.sh leaves an empty one."""
+    try:
+        return any((folder / APACHE).iterdir())
+    except OSError:
+        return os.path.lexists(folder / APACHE)
 
 
 def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Path]) -> None:
@@ -133,7 +144,7 @@ def _refuse_outvoted(config: Config) -> None:
 def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
     """Move a stopped server's data aside, and return their new directories. OperatorError."""
     for folder in (data_dir, log_dir):
-        if (folder / APACHE).exists():
+        if _has_apache_data(folder):
             what, where = "this directory contains Apache ZooKeeper data", str(folder / APACHE)
             raise OperatorError(
                 what, where, "move the data away, or choose another directory", code="apache_data"

@@ -636,7 +636,11 @@ def _catch(
 
 
 def run(
-    config_path: str | None, overrides: dict[str, str], ready: Callable[[], None] | None = None
+    config_path: str | None,
+    overrides: dict[str, str],
+    ready: Callable[[], None] | None = None,
+    *,
+    title_suffix: str = "",
 ) -> int:
     """Run a server until SIGTERM or SIGINT, and return the exit status. Raises OperatorError."""
     _catch((signal.SIGHUP, signal.SIGQUIT))
@@ -648,7 +652,7 @@ def run(
     log = logs.get("supervisor")
     log_findings(log, (*config.warnings, *memory.findings(config)))
     log_findings(log, loader.unclaimed(config.raw))
-    title("supervisor", config.name)
+    title("supervisor", config.name, title_suffix)
     with rights.private():
         data_folders.prepare(config)
         data_folders.close_files(config, log)

@@ -167,8 +167,8 @@ def preload() -> None:
     del asyncio, zkd
 
 
-def title(process: str, name: str) -> None:
-    """Set the title that ps shows: "zkd: PROCESS [NAME]", where `name` is the server's name."""
+def title(process: str, name: str, suffix: str = "") -> None:
+    """Set the title that ps shows: "zkd: PROCESS [NAME] SUFFIX". `name` is the server's name."""
     import setproctitle
 
-    setproctitle.setproctitle(f"zkd: {process} [{name}]")
+    setproctitle.setproctitle(f"zkd: {process} [{name}] {suffix}".rstrip())

@@ -158,3 +158,11 @@ def test_a_version_2_that_was_emptied_since_the_last_run_causes_a_warning(volume
     os.utime(volume / "log/transactions.db", (2, 2))
     data_folders.warn_not_emptied(config, log)
     assert [call.args[0] for call in log.warning.call_args_list] == events
+
+
+def test_init_empties_a_server_beside_an_empty_version_2(volume):
+    config = configured(volume, GUARD, files="data/tree-1.db log/transactions.db")
+    (config.data_dir / "version-2").mkdir()
+    assert initialize(config.source, None, empty=True).aside
+    assert not (config.data_dir / "tree-1.db").exists()
+    assert checked(config) == []
