@@ -156,8 +156,9 @@ def digest(target: Target, advance: bool, as_json: bool) -> None:
 def files(target: Target, as_json: bool) -> None:
     """Find local files with wrong permissions, and print the commands that fix them.
 
-    A server refuses to start if its secrets or znodes are world-readable, or if its own user cannot
-    open a file. When run as root, the command checks access for the server's user.
+    A server refuses to start if its secrets or znodes are world-readable and it cannot close them,
+    or if its own user cannot open a file. When run as root, the command checks access for the
+    server's user.
 
     Exit status: 1 if such files are found.
     """
