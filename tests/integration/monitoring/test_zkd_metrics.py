@@ -81,6 +81,9 @@ def test_the_busiest_paths_sessions_and_users(scraped: Scraped) -> None:
     client.create("/busy")
     client.create("/busy/node")
     reads = 'zkd_top_path_reads{path="/busy/node"}'
+    writes = 'zkd_top_path_writes{path="/busy/node"}'
+    while sampled(scraped, writes, lambda: client.set("/busy/node", b""))[writes] < FREQUENT:
+        pass  # until then, only the picked writes of a batch count for the path
     before = sampled(scraped, reads, lambda: client.get("/busy/node"))
     while before[reads] < FREQUENT:
         before = sampled(scraped, reads, lambda: client.get("/busy/node"))
@@ -89,7 +92,7 @@ def test_the_busiest_paths_sessions_and_users(scraped: Scraped) -> None:
         client.get("/busy/node", watch=lambda event: None)
     samples = scraped.samples()
     session = hex(client.client_id[0])
-    assert samples['zkd_top_path_writes{path="/busy/node"}'] >= 20
+    grows(scraped, writes, before, 20)
     assert samples[reads] == before[reads] + 30
     assert samples['zkd_top_path_watches{path="/busy/node"}'] == 1
     assert samples[f'zkd_top_session_requests{{session="{session}"}}'] >= 60
