@@ -29,8 +29,8 @@ LAYERS = (
 WITHIN = {
     "server": ("supervisor", "frontend peer storage admin", "child", "stacks"),
     "ops": (
-        "diagnosis restore apache sql container", "ensemble", "client", "local", "backup",
-        "snapshots", "archive",
+        "migration", "diagnosis restore apache sql container", "ensemble", "client", "local",
+        "backup", "snapshots", "archive",
     ),
     "telemetry": ("status traces", "metrics audit", "logs"),
     "base": ("sasl", "system installation", "jute bus"),

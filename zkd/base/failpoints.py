@@ -53,6 +53,7 @@ NAMES = {
     "generation.synced": "the next tree-N.db is synced, the log names the old one",
     "generation.switched": "the log names the new tree, the old file is still there",
     "export.written": "the directories of an export are written under their temporary names",
+    "migrate.step": "zkd migrate: between any two of its changes, in either direction",
     "recovery.replayed": "open: the log above the tree is replayed",
     "migration.written": "the tree is written in the present storage format, not synced",
     "migration.proven": "the copy is synced and compared, the log names the old tree",

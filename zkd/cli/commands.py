@@ -68,6 +68,7 @@ TABLE = {
     "backup list": Subcommand("backup", "Show what a backup can restore.", "listing"),
     "backup verify": Subcommand("backup", "Verify a backup by restoring it."),
     "restore": Subcommand("restore", "Restore the tree or a subtree to a point in time."),
+    "migrate": Subcommand("migrate", "Replace this host's Apache ZooKeeper with zkd."),
     "import": Subcommand("apache_import", "Import Apache ZooKeeper data directories.", "import_"),
     "export": Subcommand("apache_export", "Export data in Apache ZooKeeper's format."),
     "purge": Subcommand("snapshot", "Free disk space."),
@@ -92,7 +93,9 @@ GROUPS = {
         "bench",
     ),
     "Inspect the history": ("history", "show", "diff", "log"),
-    "Back up, restore and migrate": ("backup", "snapshot", "restore", "purge", "import", "export"),
+    "Back up, restore and migrate": (
+        "backup", "snapshot", "restore", "purge", "migrate", "import", "export",
+    ),
     "About zkd": ("version", "help"),
 }  # fmt: skip
 """The sections of `zkd --help`. A name of two words follows its first word."""

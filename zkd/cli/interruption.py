@@ -34,6 +34,7 @@ _STATE: Final = {
     "import": f"the server {_OLD_OR_NEW}",
     "restore": f"a stopped server {_OLD_OR_NEW}; a running server keeps the writes so far, so "
     "repeat the command with a zxid or a time, not an age or --undo",
+    "migrate": "a switch may have left the server stopped; repeat the command to finish",
     "snapshot": "no incomplete snapshot was kept",
     "leader move": _MAY_TAKE_EFFECT,
     **{f"ensemble {verb}": _MAY_TAKE_EFFECT for verb in _CHANGES_OF_MEMBERS},

@@ -7,6 +7,7 @@
 | `snapshots` | single snapshots of a server, in the formats of plugins |
 | `restore` | returning a server or a subtree to a snapshot or to a moment of an archive |
 | `apache` | import and export of Apache ZooKeeper's data directories |
+| `migration` | replacing the Apache ZooKeeper server of this host, and the rollback |
 | `local` | the server of this machine, through its files and private sockets |
 | `client` | any server, through its client port |
 | `ensemble` | several members: surveys, rolling restarts, reconfigurations |

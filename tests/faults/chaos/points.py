@@ -25,7 +25,7 @@ from zkd.base import failpoints
 
 NOT_REACHED = (
     "log.epoch", "log.truncate", "log.truncated", "generation.", "snapshot.", "tree.checkpoint",
-    "member.", "format.", "migration.", "names.", "export.", "log.values-unlisted",
+    "member.", "format.", "migration.", "migrate.", "names.", "export.", "log.values-unlisted",
 )  # fmt: skip
 """Points that only an ensemble, a restore, a snapshot, an older folder or many megabytes of changes
 pass; the storage's own tests kill there."""

@@ -14,13 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import apache
 from tests.harness.waiting import until
 from tests.project.installs.hosts import APT, LOGIN, everywhere, network, put, shell, start_sshd
 from tests.project.systemd.machine import ROOT, Machine, missing
 from tests.project.systemd.pages import State, Step, follow_steps, steps
 
-MISSING = missing() or apache.missing()
+MISSING = missing()
 pytestmark = [
     pytest.mark.slow("secured-pages"),
     pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
@@ -42,7 +41,6 @@ SECURED |= {
 """The output also shows the TLS port, and asks for a new member's certificate."""
 ERASE = """
 systemctl disable --now zkd
-systemctl disable --now zookeeper || true
 rm -rf /etc/zkd/* /var/lib/zkd/* /srv/backup /root/zk? /root/*.cfg /root/main
 cp /usr/share/zkd/zoo.cfg /etc/zkd
 """
@@ -187,75 +185,3 @@ def test_backup_and_restore(hosts: Hosts) -> None:
     assert modes(hosts["desk"], "--profile main/profile") == ["follower", "follower", "leader"]
     as_app = "zkd shell --profile main/users/app/profile get /app/config"
     assert shell(hosts["desk"], as_app) == "workers=4"
-
-
-APACHE = r"""
-mkdir -p /etc/zookeeper/conf /var/lib/zookeeper; cd /etc/zookeeper/conf
-rm -rf /var/lib/zookeeper/*; hostname | tr -dc 0-9 > /var/lib/zookeeper/myid
-openssl pkcs12 -export -in /root/$(hostname).pem -out /root/own.p12 -passout pass:changeit
-keytool -importkeystore -srckeystore /root/own.p12 -srcstorepass changeit \
-  -destkeystore keystore.jks -deststoretype JKS -deststorepass changeit
-keytool -importcert -noprompt -file /root/ca.pem \
-  -keystore truststore.jks -storetype JKS -storepass changeit
-{
-  printf '%s\n' tickTime=2000 initLimit=10 syncLimit=5 dataDir=/var/lib/zookeeper \
-    secureClientPort=2281 sslQuorum=true quorumListenOnAllIPs=true admin.enableServer=false \
-    serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory
-  for n in 1 2 3; do echo server.$n=zk$n:2888:3888; done
-  for side in ssl ssl.quorum; do for store in key trust; do
-    echo $side.${store}Store.location=/etc/zookeeper/conf/${store}store.jks
-    echo $side.${store}Store.password=changeit
-  done; done
-} > zoo.cfg
-chmod 600 *.jks; chown -R zookeeper: . /var/lib/zookeeper
-cat > /etc/systemd/system/zookeeper.service <<END
-[Service]
-User=zookeeper
-ExecStart=/usr/bin/java -Xmx256m -XX:TieredStopAtLevel=1 -cp $CLASSPATH \
-  org.apache.zookeeper.server.quorum.QuorumPeerMain /etc/zookeeper/conf/zoo.cfg
-SuccessExitStatus=143
-[Install]
-WantedBy=multi-user.target
-END
-systemctl enable --now zookeeper
-"""
-REAL_ADDRESS = r"""
-cp /etc/hosts hosts.saved
-sed "s/^127\.0\.1\.1/$(hostname -I | cut -d' ' -f1)/" hosts.saved > /etc/hosts
-"""
-"""A script that maps a test host's name to its network address instead of 127.0.1.1.
-
-Apache ZooKeeper 3.8.0 tells other members to connect back to the address of its own name. If
-that address is 127.0.1.1, a member that starts late cannot join a leader with a greater ID."""
-
-
-def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> None:
-    desk, members = hosts["desk"], [hosts[name] for name in MEMBERS]
-    everywhere(hosts.values(), ERASE)
-    everywhere(members, f"{APT} purge zkd")
-    servers = " ".join(f"--member {name}={name}" for name in MEMBERS)
-    shell(desk, f"zkd tls init main {servers} --client operator")
-    for name in MEMBERS:
-        shell(desk, f"scp -q main/{{ca,operator,{name}}}.pem {name}:")
-    everywhere(members, f"CLASSPATH={apache.classpath()}\n{REAL_ADDRESS}{APACHE}")
-    access = "-s zk1:2281,zk2:2281,zk3:2281 --ca main/ca.pem --cert main/operator.pem"
-    assert modes(desk, access) == ["follower", "follower", "leader"]
-    everywhere(members, "cp hosts.saved /etc/hosts")  # the migration must work with 127.0.1.1
-    shell(desk, f"zkd shell {access} create /app hello")
-    everywhere(members, f"{APT} install /tmp/{newer.name}; ! systemctl is-active zkd")
-    everywhere(members, "install -m 600 /root/ca.pem /root/operator.pem /etc/zkd/")
-
-    sections = ["Prepare the configuration", "If Apache ZooKeeper uses TLS"]
-    sections += ["Migrate without downtime"]
-    typed = page("migration.md", *sections, changed=SECURED)
-    back = next(n for n, one in enumerate(typed) if one.command == "systemctl disable --now zkd")
-    for member in members:
-        follow_steps("migration.md", typed[:back], member, LOGIN)
-    states = json.loads(shell(desk, f"zkd status {access} --json"))["servers"]
-    assert ["zkd" in one["version"] for one in states] == [True] * 3
-    assert shell(desk, f"zkd shell {access} get /app") == "hello"
-
-    shell(desk, f"zkd shell {access} set /app moved")
-    exports = [one for one in typed if one.command.startswith("export ")]
-    follow_steps("migration.md", exports + typed[back:], hosts["zk1"], LOGIN)
-    assert shell(desk, f"zkd shell {access.replace(',zk2:2281,zk3:2281', '')} get /app") == "moved"

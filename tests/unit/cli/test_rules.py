@@ -51,7 +51,7 @@ WITHOUT_A_SERVER = {
 WITH_A_SERVER = sorted(COMMANDS.keys() - WITHOUT_A_SERVER)
 ONLY_BY_OPTION = {
     "shell", "import", "export", "ensemble add", "ensemble demote", "ensemble promote",
-    "ensemble remove", "ensemble replace",
+    "ensemble remove", "ensemble replace", "migrate",
 }  # fmt: skip
 """Their own arguments leave no place for SERVER."""
 DATA_IS_A_FLAG = {"history", "diff", "log dump", "snapshot dump"}
@@ -69,7 +69,7 @@ ARGUMENTS = {
     "ensemble add": "4=127.0.0.1:1:2", "ensemble replace": "3 127.0.0.1:1:2",
     "ensemble remove": "3", "ensemble promote": "3", "ensemble demote": "3",
     "ensemble upgrade": "--install true --run true", "ensemble restart": "--run true",
-    "shed": "--percent 1",
+    "shed": "--percent 1", "migrate": "apache --output zoo.cfg",
 }  # fmt: skip
 """What a command needs in front of SERVER."""
 

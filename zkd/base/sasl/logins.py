@@ -78,6 +78,11 @@ class WatchedFile(Generic[T]):
             return self._value
 
 
+def keytab_of(module: jaas.Module) -> str:
+    """Return the path of a Kerberos module's keytab; empty for the default keytab."""
+    return _KEYTAB_TYPE.sub("", module.options.get("keyTab", ""))
+
+
 def of_context(modules: tuple[jaas.Module, ...], service: DigestService) -> KnownLogins:
     """Return the credentials in a login context of a JAAS file (server/ServerCnxnFactory.java,
     quorum/auth/SaslQuorumServerCallbackHandler.java, server/auth/DigestLoginModule.java)."""
@@ -94,7 +99,7 @@ def of_context(modules: tuple[jaas.Module, ...], service: DigestService) -> Know
             user = options["username"]
             own = user, digest.keys(user, service.realm, options.get("password", ""))
         if module.name == jaas.KERBEROS:
-            keytab = _KEYTAB_TYPE.sub("", options.get("keyTab", ""))
+            keytab = keytab_of(module)
             principal = options.get("principal", "*")  # a star is any principal of the keytab
             kerberos = KerberosLogin(
                 Path(keytab) if keytab else None, "" if principal == "*" else principal

@@ -66,15 +66,22 @@ class ServiceUser:
         tests = "r" + "w" * write + "x" * path.is_dir()
         if self._passes(tests, path):
             return None
-        for directory in (*reversed(path.absolute().parents), *reversed(path.resolve().parents)):
-            if not self._passes("x", directory):
-                return Denial(directory, self._how_to_enter(directory))
+        for directory in (path.absolute().parent, path.resolve().parent):
+            if denial := self.entry_denial(directory):
+                return denial
         found, commands = path.stat(), []
         if found.st_uid != self.uid:
             commands.append(rights.how_to_give(path, self.uid, self.gid))
         if not set(tests) <= set(stat.filemode(found.st_mode)[1:4]):
             commands.append(f"chmod u+{tests} {shlex.quote(str(path))}")
         return Denial(path, " && ".join(commands)) if commands else None  # a read-only mount
+
+    def entry_denial(self, directory: Path) -> Denial | None:
+        """Why this user cannot enter an existing directory; None if the user can."""
+        for place in (*reversed(directory.parents), directory):
+            if not self._passes("x", place):
+                return Denial(place, self._how_to_enter(place))
+        return None
 
     def _passes(self, tests: str, path: Path) -> bool:
         script = " && ".join(f'test -{letter} "$0"' for letter in tests)

@@ -215,8 +215,8 @@ def _write(
             raise OperatorError(what, str(staged.snapshot_dir / name), "see `zkd check`")
         apply_log(staged, model, state, progress, accept_log_end=True)
         properties = {f"zookeeper.{key}": value for key, value in model.needed_settings().items()}
-        if model.longest_data() > MAXBUFFER:
-            properties["jute.maxbuffer"] = str(model.longest_data() + RECORD_BYTES)
+        if (longest := model.largest_value()[1]) > MAXBUFFER:
+            properties["jute.maxbuffer"] = str(longest + RECORD_BYTES)
         nodes, sessions = model.node_count(), len(model.sessions)
     scratch.unlink()
     current = max(source.epochs[1], state.zxid >> 32)

@@ -247,9 +247,29 @@ class ApacheModel:
             settings["emulate353TTLNodes"] = "true"
         return settings
 
-    def longest_data(self) -> int:
-        """The bytes of data of the largest znode."""
-        return int(self._column("SELECT max(size) FROM node")[0])
+    def largest_value(self) -> tuple[str, int]:
+        """The path of the znode with the most data, and the bytes of that data."""
+        [(path, size)] = self._db.execute("SELECT parent || '/' || name, max(size) FROM node")
+        return path, size
+
+    def largest_listing(self, overhead: int) -> tuple[str, int]:
+        """The path whose children's names take the most bytes, and those bytes. Each name takes
+        `overhead` bytes more than its length."""
+        [(path, size)] = self._db.execute(
+            "SELECT parent, sum(octet_length(name) + ?) FROM node"
+            " GROUP BY parent ORDER BY 2 DESC LIMIT 1",
+            (overhead,),
+        )
+        return path or "/", size
+
+    def total_bytes(self) -> int:
+        """The bytes of all paths and data."""
+        return int(self._column("SELECT total(octet_length(parent || name) + size) FROM node")[0])
+
+    def acls(self) -> Iterator[tuple[str, bytes]]:
+        """Yield each ACL other than the open one, after the path of a znode that has it."""
+        query = "SELECT parent || '/' || name, acl FROM node WHERE acl IS NOT NULL GROUP BY acl"
+        yield from self._db.execute(query)
 
     def first_difference(self, nodes: Iterable[NodeRow]) -> str | None:
         """The first difference to a tree that is sorted by parent and name; None if there is none.

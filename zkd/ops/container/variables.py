@@ -291,7 +291,9 @@ def read_flags(
 ) -> dict[str, str]:
     """Return the -D options that a JVM would get from `variable` and JVMFLAGS, without the prefix
     `zookeeper.`. Java's krb5.conf becomes the krb5.conf of this process. Raises OperatorError."""
-    words = [(word, name) for name in _OF_EVERY_JVM for word in _unquoted(name)]
+    words = [
+        (word, name) for name in _OF_EVERY_JVM for word in java_words(os.environ.get(name, ""))
+    ]
     for name in (variable, "JVMFLAGS"):
         words += [(word, name) for word in value_of(os.environ, name).split()]
     for word, name in words:
@@ -309,8 +311,8 @@ def read_flags(
     return options
 
 
-def _unquoted(name: str) -> list[str]:
+def java_words(text: str) -> list[str]:
     """Split one of the JVM's own variables into words as the JVM does: by quotes, without
     escapes."""
-    words = re.findall(r"""(?:"[^"]*"|'[^']*'|\S)+""", os.environ.get(name, ""))
+    words = re.findall(r"""(?:"[^"]*"|'[^']*'|\S)+""", text)
     return [re.sub(r"""(["'])(.*?)\1""", r"\2", word) for word in words]

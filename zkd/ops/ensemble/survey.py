@@ -109,7 +109,7 @@ def asked_again(ensemble: Survey, access: Access) -> Survey:
 def asked_alone(line: ServerLine, ensemble: Survey, access: Access) -> MemberInfo:
     """Return the status and the lag of a server that may not be a member yet."""
     port = address_of(ensemble.members[0].status.server)[1]
-    server = _place(line, port, (), secure=access.secure)
+    server = client_address(line, port, (), secure=access.secure)
     access.expect(server, line)
     member = MemberInfo(line, _checked(line, inquire(server, access.timeout_s, access.context())))
     _compare_with_leader(Survey(ensemble.membership, [*ensemble.leaders, member]), access)
@@ -154,7 +154,7 @@ class _Asking:
         others = [status.server for status in own if "server_id" not in status.facts]
         places = []
         for sid, line in membership.servers.items():
-            place = known.get(sid) or _place(line, port, others, secure=self._access.secure)
+            place = known.get(sid) or client_address(line, port, others, secure=self._access.secure)
             if place in others:
                 others.remove(place)
             self._access.expect(place, line)
@@ -191,7 +191,7 @@ class _Asking:
         return _checked(line, self.all([place])[0])
 
 
-def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
+def client_address(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) -> str:
     """Return a member's client address.
 
     This is the address in its server line, or else the address in `others` that has the member's

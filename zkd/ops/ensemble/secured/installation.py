@@ -314,7 +314,7 @@ def service_user(*, create: bool) -> pwd.struct_passwd | None:
     except KeyError:
         if not create:
             return None
-    _run(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
+    run_step(shlex.join(["systemd-sysusers", str(shipped("systemd") / "zkd.sysusers")]))
     return service_user(create=False)
 
 
@@ -336,7 +336,7 @@ def start_service(config: Path, user: pwd.struct_passwd) -> str:
     for directory in service.data:
         give_to_owner(directory)
     for step in (*service.user_steps(), *service.starting_steps()):
-        _run(step, f"see `journalctl -u {service.name}`, then run this command again")
+        run_step(step, f"see `journalctl -u {service.name}`, then run this command again")
     return service.name
 
 
@@ -363,7 +363,8 @@ def start_process(
         )
 
 
-def _run(command: str, mend: str = "") -> None:
+def run_step(command: str, mend: str = "") -> None:
+    """Run a line of the shell. Raises OperatorError with `mend` if it fails."""
     status, output = shell.run(command)
     if status != 0:
         raise OperatorError(

@@ -1,0 +1,59 @@
+"""`zkd migrate` of a standalone server without systemd. The suite `migrations` has whole sites."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from tests.harness import apache
+from tests.harness.commands import zkd_process
+from tests.harness.errors import assert_error
+from tests.harness.waiting import until
+from tests.harness.words import four_letters
+from zkd.ops.migration import old_server
+from zkd.ops.migration.record import read_record
+
+pytestmark = [
+    pytest.mark.apache,
+    pytest.mark.skipif(apache.missing() is not None, reason=str(apache.missing())),
+]
+
+
+def test_a_server_goes_to_zkd_and_back_with_its_session(tmp_path) -> None:
+    settings = {"jute.maxbuffer": "4000000", "minSessionTimeout": "120000"}
+    settings |= {"maxSessionTimeout": "120000"}
+    config = tmp_path / "new/zoo.cfg"
+    with apache.start(tmp_path / "old", settings=settings) as old, ExitStack() as cleanup:
+        cleanup.callback(old_server.find(old.config).service.stop)
+        cleanup.callback(lambda: (record := read_record(config)) and record.new.stop())
+
+        def migrate(*words, status=0):
+            places = ["--output", config, "--data", tmp_path / "data"]
+            return zkd_process("migrate", old.folder, *places, *words, status=status)
+
+        def write(data):
+            until(lambda: client.connected, 120)
+            assert client.set("/held", data).ephemeralOwner == session
+
+        client = old.client()
+        session = client.client_id[0]
+        client.create("/held", bytes(3_000_000), ephemeral=True)
+        blocked = migrate("--switch", "--set", "jute.maxbuffer=", status=1)
+        assert_error(blocked.stdout, "too_large", "/held", 3_000_000)
+        assert list(tmp_path.iterdir()) == [old.folder]
+
+        assert json.loads(migrate("--switch", "--json").stdout)["state"] == "migrated"
+        assert "zkd" in four_letters(old.port, "srvr")
+        write(b"z" * 3_000_000)
+        read_record(config).new.stop()
+        assert subprocess.run(old.command(), capture_output=True, timeout=60).returncode != 0
+
+        migrate("--switch-back")
+        assert "zkd" not in four_letters(old.port, "srvr")
+        until(lambda: client.connected, 120)
+        assert client.get("/held")[0] == b"z" * 3_000_000
+        write(b"")
+        client.stop()

@@ -1,0 +1,141 @@
+"""Writes the new server's configuration, directories and units, and takes them out of use again."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sysconfig
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from zkd.base import failpoints
+from zkd.base.installation import shipped
+from zkd.base.system.files import make_durable, replacing
+from zkd.config.servers import parse_server
+from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
+from zkd.ops.ensemble.secured.installation import LOG_NAME, run_step, service_user
+from zkd.ops.local import units
+from zkd.ops.local.first_directories import data_in, initialize, put_data_aside
+from zkd.ops.migration.old_server import PID_NAME
+from zkd.ops.migration.plan import MigrationPlan
+from zkd.ops.migration.record import MigrationRecord
+from zkd.ops.migration.services import ManagedServer, systemctl
+
+_ROLLBACK_KEYS: Final = (
+    "clickhouse.extensions", "extendedTypesEnabled", "jute.maxbuffer", "session.key",
+)  # fmt: skip
+"""The keys with which zkd can store znodes or sessions that the old server would lose or refuse."""
+_INHERITED: Final = ("LANG", "LC_ALL", "LD_LIBRARY_PATH", "PYTHONPATH", "TZ")
+
+
+def rollback_settings(texts: Mapping[str, str]) -> dict[str, str]:
+    """Return those of a server's settings that must be equal in the two servers for a rollback."""
+    lines = {
+        name: str(parse_server(0, text))
+        for name, text in texts.items()
+        if name.removeprefix("server.").isdecimal()
+    }
+    members = lines if len(lines) > 1 else {}
+    return members | {name: texts[name] for name in _ROLLBACK_KEYS if name in texts}
+
+
+def new_record(plan: MigrationPlan) -> MigrationRecord:
+    """Return the record of a migration that begins. Creates the service's user if necessary."""
+    old, new = plan.old, plan.new
+    if new.by_systemd:
+        entry = service_user(create=True)
+        assert entry is not None
+        unit = f"{units.SystemdService(new.config, Path(), ()).name}.service"
+        service = ManagedServer(entry.pw_uid, entry.pw_gid, unit=unit, enable_by=unit)
+    else:
+        environ = {name: os.environ[name] for name in _INHERITED if name in os.environ}
+        environ["PATH"] = f"{sysconfig.get_path('scripts')}:{os.environ.get('PATH', os.defpath)}"
+        service = ManagedServer(
+            new.user.uid, new.user.gid, list(new.user.groups),
+            command=[str(shipped("conf") / "bin/zkServer.sh"), "start-foreground", str(new.config)],
+            environ=environ | {"ZOOCFGDIR": str(new.config.parent)},
+            output=str(new.data_dir / LOG_NAME), pid_file=str(new.data_dir / PID_NAME),
+            open_files=old.service.open_files,
+        )  # fmt: skip
+    return MigrationRecord(
+        config=str(new.config),
+        stamp=time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()),
+        old=old.service,
+        new=service,
+        old_dirs=[str(path.resolve()) for path in old.directories()],
+        new_dirs=[str(new.data_dir), str(new.log_dir)],
+        old_files=[str(path) for path in (old.config, *old.jars()) if path],
+        old_settings=rollback_settings(plan.old_texts),
+        had_config=new.config.exists(),
+    )
+
+
+def make_config_directory(record: MigrationRecord) -> None:
+    """Create the directory of the configuration and of the record, if it is missing."""
+    directory = Path(record.config).parent
+    if not directory.exists():
+        make_directory(directory)
+        set_access(directory, 0o750, group=record.new.gid)
+
+
+def install(plan: MigrationPlan, record: MigrationRecord) -> None:
+    """Write the files of a plan. Raises OperatorError and OSError."""
+    new, user = plan.new, record.new.user
+    if record.had_config:
+        new.config.rename(_previous(record))
+    if plan.translation.files:
+        make_directory(new.files_dir)
+        set_access(new.files_dir, 0o750, group=user.gid)
+    text = f"# Written by zkd migrate.\n{plan.translation.config_text()}"
+    for path, content in (plan.translation.files | {new.config: text.encode()}).items():
+        with pinned(path.parent) as same, replacing(same / path.name, sync="content") as file:
+            os.fchown(file.fileno(), -1 if new.by_systemd else user.uid, user.gid)
+            os.fchmod(file.fileno(), 0o640 if new.by_systemd else 0o600)  # other groups are shared
+            file.write(content)
+        make_durable(path)
+    failpoints.hit("migrate.step")
+    for directory in new.directories:
+        make_directory(directory)
+        set_access(directory, 0o700, user.uid, user.gid)
+    with record.new.as_user():  # an earlier attempt may have left these files
+        for name in ("myid", LOG_NAME):
+            (new.data_dir / name).unlink(missing_ok=True)
+    initialize(new.config, plan.my_id, empty=False)
+    if new.by_systemd:
+        service = units.plan(new.config, None, Path("/"))
+        service.write(Path("/"))
+        for step in service.user_steps():
+            run_step(step)
+        systemctl("daemon-reload")
+
+
+def enable_timers(record: MigrationRecord) -> None:
+    """Start the snapshots and backups of a systemd service. Raises OperatorError."""
+    if record.new.unit:
+        for step in units.plan(Path(record.config), None, Path("/")).starting_steps():
+            run_step(step)
+
+
+def uninstall(record: MigrationRecord) -> Iterator[Path]:
+    """Move the data and the configuration of the stopped zkd aside, and yield their new places."""
+    config, (data_dir, log_dir) = Path(record.config), map(Path, record.new_dirs)
+    if record.new.unit:
+        for name in ("snapshot@{}.timer", "backup@{}.timer", "backup-verify@{}.timer",
+                     "backup-follow@{}.service"):  # fmt: skip
+            unit = shlex.quote(f"zkd-{name.format(config.stem)}")
+            run_step(f"systemctl disable --now {unit} || true")  # it may not be installed
+    if any(data_in(data_dir)) or any(data_in(log_dir)):
+        yield from put_data_aside(data_dir, log_dir)
+    is_ours = _previous(record).exists() or not record.had_config
+    if is_ours and config.exists():
+        yield config.replace(config.with_suffix(".switched-back"))
+    failpoints.hit("migrate.step")
+    if _previous(record).exists():
+        _previous(record).rename(config)
+
+
+def _previous(record: MigrationRecord) -> Path:
+    """Return the name of the configuration that the migration has replaced."""
+    return Path(record.config).with_suffix(f".before-{record.stamp}")

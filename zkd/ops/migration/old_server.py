@@ -1,0 +1,268 @@
+"""Finds the Apache ZooKeeper server of this host, with its settings and the way it was started.
+
+A running server is read from /proc, so it does not matter which script or unit gave it an option.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError, os_errors_as
+from zkd.base.system.files import open_descriptor
+from zkd.config import Finding, Level
+from zkd.config.reader import GivenKey
+from zkd.ops.migration import jvm
+from zkd.ops.migration.services import (
+    ManagedServer,
+    command_lines,
+    process_status,
+    systemctl,
+    unit_properties,
+)
+from zkd.ops.migration.settings import lines_of
+
+FILE_BYTES_MAX: Final = 16 << 20
+"""The size limit of a configuration file, a key store or a keytab."""
+PID_NAME: Final = "zookeeper_server.pid"
+_CONFIGS: Final = ("zoo.cfg", "conf/zoo.cfg", "config/zookeeper.properties")
+_SUPERVISORS: Final = ("supervisord", "supervise", "runsv", "s6-supervise", "supervise-daemo")
+"""The process names of the supervisors that restart a server. Linux cuts a name at 15 bytes."""
+_OWN_UNIT: Final = re.compile("zookeeper|zkserver", re.IGNORECASE)
+_SHOW_OPTIONS: Final = """
+for file in environment zookeeper-env.sh java.env; do [ ! -f $file ] || . ./$file >&2; done
+printf '%s\\0' ${ZOO_DATADIR_AUTOCREATE_DISABLE:+-Dzookeeper.datadir.autocreate=false} \
+    $JAVA_OPTS $SERVER_JVMFLAGS $JVMFLAGS
+"""
+"""A script that prints the Java options that zkServer.sh or Debian's init script would pass."""
+
+
+@dataclass(slots=True)
+class OldServer:
+    """An Apache ZooKeeper server. `pid` is None if the server is stopped."""
+
+    service: ManagedServer
+    java: jvm.JavaCommand
+    pid: int | None
+    findings: list[Finding] = field(default_factory=list)
+
+    @property
+    def config(self) -> Path | None:
+        """The configuration file, unless the arguments are the settings themselves."""
+        return self.path(self.java.arguments[0]) if len(self.java.arguments) == 1 else None
+
+    def path(self, text: str) -> Path:
+        """Return the absolute path of a file that the server knows as `text`."""
+        path = Path(self.service.directory, text)
+        return path.resolve() if ".." in path.parts else path
+
+    def read(self, path: Path) -> bytes:
+        """Read a file with the rights of the server's user. Raises OperatorError."""
+        with self.service.as_user():
+            return read_file(path)
+
+    def lines(self) -> list[GivenKey]:
+        """Return the lines of the configuration file. Raises OperatorError."""
+        if self.config is None:
+            return self.java.argument_keys()
+        return lines_of(self.read(self.config), self.config)
+
+    def directories(self) -> tuple[Path, Path]:
+        """Return dataDir and dataLogDir. Raises OperatorError."""
+        texts = {line.name: line.text for line in self.lines()}
+        if not texts.get("dataDir"):
+            mend = "restore the file with which the server was started"
+            raise OperatorError("dataDir is not set", str(self.config), mend, code="missing_key")
+        return self.path(texts["dataDir"]), self.path(texts.get("dataLogDir") or texts["dataDir"])
+
+    def jars(self) -> list[Path]:
+        """Return the existing parts of the class path; for a wildcard, its directory."""
+        paths = (self.path(text.removesuffix("*")) for text in self.java.class_path if text)
+        return [path for path in paths if os.access(path, os.F_OK)]
+
+
+def read_file(path: Path) -> bytes:
+    """Read a file of at most FILE_BYTES_MAX. Raises OperatorError."""
+    with (
+        os_errors_as("cannot be read", path, "correct the path or its permissions"),
+        open_descriptor(path, os.O_RDONLY | os.O_NONBLOCK) as descriptor,
+    ):
+        content = os.read(descriptor, FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        what = f"the file exceeds the limit of {FILE_BYTES_MAX >> 20} MiB for configuration files"
+        raise OperatorError(what, str(path), "correct the path", code="too_large")
+    return content
+
+
+def find(named: Path | None) -> OldServer:
+    """Return the only running server, or the server of the file or directory `named`, which may be
+    stopped. Raises OperatorError."""
+    servers = [server for server in _running() if named is None or _uses(server, named)]
+    if len(servers) > 1:
+        raise OperatorError(
+            "several Apache ZooKeeper servers are running",
+            ", ".join(f"{server.config} (process {server.pid})" for server in servers),
+            "specify the configuration file of one",
+            code="server_ambiguous",
+        )
+    if servers:
+        _inspect_start(servers[0])
+        return servers[0]
+    files = [] if named is None else [named, *(named / name for name in _CONFIGS)]
+    if config := next(filter(Path.is_file, files), None):
+        return _stopped(config.absolute())
+    raise OperatorError(
+        "no Apache ZooKeeper server was found",
+        str(named or ""),
+        "run this as root on the server's host; for a stopped server, specify its zoo.cfg; for a "
+        "container, see docs/install.md",
+        code="not_running",
+    )
+
+
+def _uses(server: OldServer, named: Path) -> bool:
+    """Whether a server's configuration, data or programs are at or below a path."""
+    paths = [*filter(None, [server.config]), *server.jars()]
+    with suppress(OperatorError):  # the plan reports it, if this server is chosen
+        paths += server.directories()
+    return any(path.resolve().is_relative_to(named.resolve()) for path in paths)
+
+
+def _running() -> Iterator[OldServer]:
+    for pid, words in command_lines():
+        if words and Path(words[0]).name == "java":
+            try:
+                if server := _of_process(pid, words):
+                    yield server
+            except OSError:  # the process has exited
+                continue
+            except OperatorError:  # an argument file is gone
+                if {jvm.QUORUM_MAIN, jvm.STANDALONE_MAIN} & set(words):
+                    raise
+
+
+def _of_process(pid: int, words: list[str]) -> OldServer | None:
+    process, status = Path(f"/proc/{pid}"), process_status(pid)
+    variables = os.fsdecode((process / "environ").read_bytes()).split("\0")
+    output = (process / "fd/1").readlink()
+    limit = re.search(r"Max open files +\d+ +(\d+)", (process / "limits").read_text())
+    service = ManagedServer(
+        uid=int(status["Uid"][1]),
+        gid=int(status["Gid"][1]),
+        groups=list(map(int, status["Groups"])),
+        command=words,
+        environ=dict(text.split("=", 1) for text in variables if "=" in text[1:]),
+        directory=str((process / "cwd").readlink()),
+        umask=int(status.get("Umask", ["22"])[0], 8),
+        open_files=int(limit[1]) if limit else 0,
+    )
+    with service.as_user():
+        if output.is_absolute() and os.access(output, os.W_OK) and output.is_file():
+            service.output = str(output)
+        java = jvm.parse(
+            words[1:],
+            service.environ,
+            lambda name: os.fsdecode(read_file(Path(service.directory, name))),
+        )
+    return None if java is None else OldServer(service, java, pid)
+
+
+def _inspect_start(server: OldServer) -> None:
+    """Find a running server's unit or PID file, and whatever else would stop or restart with it."""
+    assert server.pid is not None
+    if server.config is not None and server.config.stat().st_mtime > _started(server.pid):
+        what = "the file was changed after the server started, so it may not be in effect"
+        mend = "unless a reconfig changed the file, restart Apache ZooKeeper first"
+        where = str(server.config)
+        server.findings.append(Finding(Level.WARNING, "", what, where, mend, "changed_since_start"))
+    for directory in server.directories():
+        if not (directory.is_dir() and directory.samefile(f"/proc/{server.pid}/root{directory}")):
+            what = "only the server can see this directory, and PrivateTmp= deletes it at a stop"
+            mend = f"move the data from /proc/{server.pid}/root{directory} to a lasting directory"
+            raise OperatorError(what, str(directory), mend, code="directory_missing")
+    if unit := _unit_of(server.pid):
+        _take_unit(server, unit)
+        return
+    parent = int(process_status(server.pid)["PPid"][0])
+    with suppress(OSError):  # /proc may hide the processes of other users
+        if (name := "".join(process_status(parent)["Name"])) in _SUPERVISORS:
+            what = f"{name} would restart Apache ZooKeeper"
+            mend = f"stop and disable the server in {name}, then run zkd migrate {server.config}"
+            server.findings.append(Finding(Level.ERROR, "", what, "", mend, "other_service"))
+    named = server.service.environ.get("ZOOPIDFILE") or server.directories()[0] / PID_NAME
+    for path in (server.path(str(named)), *Path("/run").glob("zookeeper*/*.pid")):
+        with suppress(OperatorError):  # there is no such file
+            if server.read(path).strip() == b"%d" % server.pid:
+                server.service.pid_file = str(path)
+
+
+def _started(pid: int) -> float:
+    """Return the Unix time of a process's start, rounded up."""
+    ticks = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
+    booted = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    return booted + ticks / os.sysconf("SC_CLK_TCK") + 1
+
+
+def _unit_of(pid: int) -> dict[str, str]:
+    """Return the properties of the unit that exists to run a process, if there is one. A server
+    that was started from cron or ssh is in their unit, which must not be stopped."""
+    groups = Path(f"/proc/{pid}/cgroup").read_text()
+    found = re.search(r"^(?:0:|\d+:name=systemd):(?:/[^/]+\.slice)*/([^/]+\.service)", groups, re.M)
+    if found is None or not Path("/run/systemd/system").is_dir():
+        return {}
+    unit = unit_properties(found[1])
+    is_own = unit["MainPID"] == str(pid) or _OWN_UNIT.search(found[1] + unit.get("ExecStart", ""))
+    return unit if is_own and unit["Transient"] == "no" else {}
+
+
+def _take_unit(server: OldServer, unit: dict[str, str]) -> None:
+    name = server.service.unit = unit["Id"]
+    with suppress(OperatorError):  # the status of `is-enabled` is 1 for a disabled unit
+        if systemctl("is-enabled", name).split()[:1] in (["enabled"], ["generated"]):
+            link = Path("/etc/systemd/system", name)  # `disable` removes a link to the unit's file
+            server.service.enable_by = str(link.resolve()) if link.is_symlink() else name
+    for other in " ".join(unit[key] for key in ("RequiredBy", "BoundBy", "ConsistsOf")).split():
+        what = f"systemd would stop {other} together with {name}"
+        mend = (
+            f"remove {name} from Requires=, BindsTo= and PartOf= with systemctl edit --full {other}"
+        )
+        server.findings.append(Finding(Level.ERROR, "", what, "", mend, "other_service"))
+
+
+def _stopped(config: Path) -> OldServer:
+    """Return a stopped server, whose user is the owner of its data."""
+    arguments = [jvm.QUORUM_MAIN, str(config)]
+    java = jvm.JavaCommand([], [], [], arguments[0], arguments[1:])
+    reader = ManagedServer(os.geteuid(), os.getegid(), directory=str(Path.cwd()))
+    data = OldServer(reader, java, None).directories()[0] / "version-2"
+    with os_errors_as("cannot be read", data, "specify the zoo.cfg of an Apache ZooKeeper server"):
+        owner = data.stat()
+    if config.stat().st_uid not in (0, owner.st_uid, os.geteuid()):
+        what = "the file belongs neither to root nor to the owner of the server's data"
+        mend = "start the server, or check the file and change its owner"
+        raise OperatorError(what, str(config), mend, code="wrong_owner")
+    service = ManagedServer(owner.st_uid, owner.st_gid, directory=reader.directory)
+    with suppress(KeyError):  # the user has no name
+        service.groups = os.getgrouplist(pwd.getpwuid(owner.st_uid).pw_name, owner.st_gid)
+    home = config.parent.parent
+    variables = {"ZOOCFGDIR": config.parent, "ZOOBINDIR": home / "bin", "ZOOKEEPER_PREFIX": home}
+    environ = {name: str(path) for name, path in (variables | {"ZOOCFG": config}).items()}
+    shown = subprocess.run(
+        ["bash", "-c", _SHOW_OPTIONS], stdin=subprocess.DEVNULL, capture_output=True, check=False,
+        cwd=config.parent, env=environ | {"PATH": os.defpath}, **service.credentials(),
+    )  # fmt: skip
+    server = OldServer(service, java, None)
+    words = [*os.fsdecode(shown.stdout).replace("\r", "").split("\0"), *arguments]
+    server.java = jvm.parse(words, {}, lambda name: os.fsdecode(server.read(Path(name)))) or java
+    what = "the server is stopped, so only the Java options in java.env and its like are known"
+    mend = "start the server, or add the options of its unit or init script with --set"
+    server.findings.append(Finding(Level.WARNING, "", what, str(config), mend, "not_checked"))
+    return server

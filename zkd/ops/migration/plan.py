@@ -1,0 +1,192 @@
+"""Makes the plan of a migration: the new server's files, and what is in the way. It leaves no file.
+
+The checks of `zkd config check` run on a draft of the new files in a temporary directory.
+"""
+
+from __future__ import annotations
+
+import pwd
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from zkd.base.errors import OperatorError, system_code
+from zkd.config import Config, Finding, Level, examine, keys
+from zkd.config.reader import is_dynamic
+from zkd.ops.apache.folders import ID_MAX, MYID, read_number
+from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.config_check import examine_here
+from zkd.ops.local import units
+from zkd.ops.migration import destination, jvm, old_server, tree
+from zkd.ops.migration.destination import NewServer
+from zkd.ops.migration.members import MemberProbe, is_alone
+from zkd.ops.migration.old_server import OldServer
+from zkd.ops.migration.settings import SET, MigratedSetting, Translation
+from zkd.storage.repair.check import Progress
+
+_LONE_LINE: Final = "localhost:2888:3888"
+"""The server line of a standalone server, which opens neither port."""
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationOrder:
+    """The arguments of `zkd migrate`. `source` selects the old server, and `config` is the file to
+    write. `dry_run` returns what would stop the start of a server. `say` gets a line for each step.
+    """
+
+    source: Path | None
+    config: Path
+    overrides: Mapping[str, str]
+    target: Target
+    wait_s: float
+    dry_run: Callable[[Config], Iterable[Finding]]
+    say: Callable[[str], None]
+    progress: Progress
+
+
+@dataclass(slots=True)
+class MigrationPlan:
+    """What a switch would write. `old_texts` has the settings in effect in Apache ZooKeeper.
+    `imports` means that the data comes from the old server's files, and not from a leader."""
+
+    old: OldServer
+    new: NewServer
+    my_id: int
+    translation: Translation
+    old_texts: dict[str, str] = field(repr=False)
+    imports: bool = False
+    findings: list[Finding] = field(default_factory=list)
+
+    @property
+    def obstacles(self) -> list[Finding]:
+        return [finding for finding in self.findings if finding.level is Level.ERROR]
+
+    def settings(self) -> list[MigratedSetting]:
+        """Return every setting with its fate, and without secrets."""
+        listed = [*self.translation.settings.values(), *self.translation.dropped]
+        return [setting.without_secret() for setting in listed]
+
+
+def make_plan(order: MigrationOrder) -> MigrationPlan:
+    """Return the plan. Raises OperatorError only if the old server cannot be found or read."""
+    old, texts = old_server.find(order.source), order.overrides
+    chosen = [
+        path or (Path(texts[key]) if texts.get(key) else None)
+        for key, path in (("dataDir", order.target.data), ("dataLogDir", order.target.log_dir))
+    ]
+    new = destination.choose(old, order.config, *chosen)
+    plan = _translate(old, new, new.files_dir, order.overrides)
+    findings = [*old.findings, *plan.translation.findings]
+    findings += destination.findings(old, new, {path.resolve() for path in chosen if path})
+    with tempfile.TemporaryDirectory(prefix="zkd-") as name:
+        draft = _translate(old, new, Path(name, "files"), order.overrides).translation
+        for finding in _examine(plan, order, draft, Path(name)):
+            if finding.level is not Level.NOTE and finding.code != "single_server":
+                findings.append(_at_origin(finding, draft, Path(name)))
+    unique = {(found.code, found.where, found.what): found for found in findings}
+    plan.findings = sorted(unique.values(), key=lambda found: found.level is Level.ERROR)
+    return plan
+
+
+def _translate(
+    old: OldServer, new: NewServer, files_dir: Path, overrides: Mapping[str, str]
+) -> MigrationPlan:
+    """Return a plan without findings, whose copies are in `files_dir`."""
+
+    def read(path: Path, origin: str) -> bytes:
+        return old_server.read_file(path) if origin == SET else old.read(path)
+
+    translation, lines = Translation(files_dir, old.path, read), old.lines()
+    translation.take(old.java.properties, lines)
+    for flag in old.java.flags:
+        translation.ignore(replace(flag, text=""), "zkd needs no JVM")
+    if old.java.main == jvm.STANDALONE_MAIN:
+        for name in [*filter(is_dynamic, translation.settings), "standaloneEnabled"]:
+            translation.drop(name, "ZooKeeperServerMain always runs standalone")
+    old_texts, (old_data, old_log) = translation.texts(), old.directories()
+    translation.override(overrides)
+    translation.change("dataDir", new.data_dir, f"instead of {old_data}")
+    if new.log_dir != new.data_dir or "dataLogDir" in translation.settings:
+        translation.change("dataLogDir", new.log_dir, f"instead of {old_log}")
+    servers = [name for name in translation.settings if name.removeprefix("server.").isdecimal()]
+    if not servers:
+        translation.change("server.1", _LONE_LINE, "keeps the sessions' passwords valid")
+    values = {"user.dir": old.service.directory}
+    with suppress(KeyError):  # the user has no name
+        entry = pwd.getpwuid(old.service.uid)
+        values |= {"user.name": entry.pw_name, "user.home": entry.pw_dir}
+    values |= {option.name: option.text for option in old.java.properties}
+    translation.detach(values | {keys.PREFIX + line.name: line.text for line in lines})
+    return MigrationPlan(old, new, _my_id(old, servers or ["server.1"]), translation, old_texts)
+
+
+def _my_id(old: OldServer, servers: list[str]) -> int:
+    if len(servers) == 1:
+        return int(servers[0].removeprefix("server."))
+    path = old.directories()[0] / MYID
+    with old.service.as_user():
+        my_id = read_number(path, ID_MAX)
+    if my_id is None:
+        mend = "write the N of this server's server.N line into it"
+        raise OperatorError("this file does not exist", str(path), mend, code="myid_missing")
+    return my_id
+
+
+def _examine(
+    plan: MigrationPlan, order: MigrationOrder, draft: Translation, root: Path
+) -> Iterator[Finding]:
+    """Write a draft of the new files below `root`, and yield the findings of all checks."""
+    new, file = plan.new, root / plan.new.config.relative_to("/")
+    contents = {root / MYID: b"%d\n" % plan.my_id, file: draft.config_text().encode()}
+    for path, content in (draft.files | contents).items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    in_draft = {"dataDir": str(root), "dataLogDir": str(root)}
+    for error in examine(file, in_draft, strict=True).errors:
+        mend = f"{error.mend}; {SET} KEY=VALUE changes a key, and {SET} KEY= removes it"
+        yield replace(error, mend=mend.removeprefix("; "))
+        draft.drop(error.key, "")  # the other checks need a valid configuration
+    file.write_text(draft.config_text())
+    examined = examine_here(file, in_draft, strict=True, measured=False)
+    yield from examined.findings
+    if examined.config is None:
+        return
+    config = replace(
+        examined.config, data_dir=new.data_dir, data_log_dir=new.log_dir, datadir_autocreate=True,
+        db_autocreate=True,
+    )  # fmt: skip
+    plan.imports = is_alone(config)
+
+    def of_units() -> Iterable[Finding]:
+        if new.by_systemd:
+            units.plan(new.config, None, root)
+        return ()
+
+    old_data = plan.old.directories()
+    for check in (
+        of_units,
+        lambda: order.dry_run(config),
+        lambda: tree.findings(old_data, new, config, order.progress, imports=plan.imports),
+        lambda: MemberProbe(config, order.target).findings(is_running=plan.old.pid is not None),
+    ):
+        try:
+            yield from check()
+        except OperatorError as error:
+            yield Finding(Level.ERROR, "", error.what, error.where, error.mend, error.code)
+        except OSError as error:
+            what, where = f"cannot be examined: {error.strerror}", str(error.filename or "")
+            yield Finding(Level.ERROR, "", what, where, "try again as root", system_code(error))
+
+
+def _at_origin(finding: Finding, draft: Translation, root: Path) -> Finding:
+    """Return a finding that names the old server's files instead of their drafts."""
+    texts = [finding.what, finding.where, finding.mend]
+    for copy, original in sorted(draft.originals.items(), reverse=True):
+        texts = [text.replace(str(copy), str(original)) for text in texts]
+    what, where, mend = texts
+    if where.startswith(str(root)):
+        where = draft.settings[finding.key].where if finding.key in draft.settings else ""
+    return replace(finding, what=what, where=where, mend=mend)
