@@ -38,7 +38,7 @@ def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:
     """
     base = environ.get("RUNTIME_DIRECTORY", "").split(":")[0]
     if base.startswith("/") and os.access(base, os.W_OK | os.X_OK):
-        folder = Path(base) / f"zkd-{_key(data_dir)}"
+        folder = Path(base) / f"zkd-{_keys(data_dir)[0]}"
         if short_enough(folder):
             return folder
     places = other_places(data_dir, environ, os.getuid())
@@ -46,18 +46,27 @@ def default_runtime_dir(data_dir: Path, environ: Mapping[str, str]) -> Path:
     return next(writable, data_dir / SOCKETS_NAME)
 
 
-def other_places(data_dir: Path, environ: Mapping[str, str], user: int) -> Iterator[Path]:
+def other_places(
+    data_dir: Path, environ: Mapping[str, str], user: int, key: str = ""
+) -> Iterator[Path]:
     """Where a user's server may have the directory, the best place first. /dev/shm is writable in a
-    read-only container, and the containers of a pod share it."""
+    read-only container, and the containers of a pod share it. `key` is one of `_keys`."""
     bases = ("/dev/shm", environ.get("TMPDIR", ""), "/tmp", "/var/tmp", f"/run/user/{user}")
     for base in dict.fromkeys(bases):
         if base.startswith("/"):
-            yield Path(base) / f"zkd-{user}-{_key(data_dir)}"
+            yield Path(base) / f"zkd-{user}-{key or _keys(data_dir)[0]}"
     yield data_dir / SOCKETS_NAME
 
 
-def _key(data_dir: Path) -> str:
-    return hashlib.blake2b(os.fsencode(data_dir), digest_size=6).hexdigest()
+def _keys(data_dir: Path) -> list[str]:
+    """The hashes of dataDir that the directory's name can end in; this process uses the first.
+    Releases up to 1.1.0 know only BLAKE2, which a Python in FIPS mode refuses."""
+    path = os.fsencode(data_dir)
+    approved = hashlib.sha256(path).hexdigest()[:12]
+    try:
+        return [hashlib.blake2b(path, digest_size=6).hexdigest(), approved]
+    except (AttributeError, TypeError, ValueError):
+        return [approved]
 
 
 # -- for the server --------------------------------------------------------------------------------
@@ -206,13 +215,14 @@ def _places(data_dir: Path, configured: Path, services: Path) -> Iterator[Path]:
     if _owner(configured) in (os.getuid(), _owner(data_dir)) or not _is_public(configured.parent):
         yield configured
     yield data_dir / SOCKETS_NAME
-    yield from services.glob(f"zkd*/zkd-{_key(data_dir)}")
     owner = _owner(data_dir)
-    if owner is not None:
-        runtime = Path(f"/run/user/{owner}/zkd-{_key(data_dir)}")
-        for folder in (runtime, *other_places(data_dir, os.environ, owner)):
-            if _owner(folder) == owner:
-                yield folder
+    for key in _keys(data_dir):
+        yield from services.glob(f"zkd*/zkd-{key}")
+        if owner is not None:
+            runtime = Path(f"/run/user/{owner}/zkd-{key}")
+            for folder in (runtime, *other_places(data_dir, os.environ, owner, key)):
+                if _owner(folder) == owner:
+                    yield folder
 
 
 def _is_public(folder: Path) -> bool:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import shutil
 import socket
 import stat
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -186,3 +188,19 @@ def test_a_directory_that_is_made_again_is_kept_if_a_process_listens_there_at_on
     found = make_runtime_dir([wanted, tmp_path / "other"], tmp_path)
     listeners.pop().close()
     assert found == wanted
+
+
+@pytest.mark.parametrize("refusal", [TypeError, ValueError])
+def test_only_fips_mode_changes_the_name_and_a_command_outside_it_finds_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refusal: type[Exception]
+) -> None:
+    of_releases = hashlib.blake2b(bytes(DATA), digest_size=6).hexdigest()
+    assert default_runtime_dir(DATA, {}).name.endswith(of_releases)
+    with monkeypatch.context() as patch:
+        patch.setattr(hashlib, "blake2b", Mock(side_effect=refusal))
+        folder = tmp_path / default_runtime_dir(tmp_path, {}).name
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    folder.mkdir()
+    holder.state(folder, tmp_path)
+    with listen(folder, "storage", 1):
+        assert of_a_running_server(tmp_path, tmp_path / "run", tmp_path) == folder

@@ -62,7 +62,7 @@ class _Node(NamedTuple):
 def _content(path: str, data: bytes | None) -> tuple[int, bytes | None]:
     """Return the fields `crc` and `hash` of a znode."""
     crc = crc32(data or b"", crc32(b"" if path == "/" else path.encode()))
-    return crc, None if data is None else hashlib.blake2b(data, digest_size=16).digest()
+    return crc, None if data is None else hashlib.sha256(data).digest()[:16]
 
 
 def _node(path: str, data: bytes | None, raw: bytes, acl: bytes | None) -> _Node:
