@@ -189,7 +189,7 @@ def _assign(settings: Settings, key: Key, name: str, line: GivenKey) -> None:
     except ValueError as error:
         _take_default(settings, key, name, line, error)
         return
-    if not key.secret and _comment(line):
+    if not key.secret and comment_advice(line.text):
         what = f"{name}: the text after # is part of the value"
         settings.add(Level.WARNING, name, what, _NO_COMMENT, line.where, code="comment_in_value")
     if key.is_pattern:
@@ -205,12 +205,12 @@ def _take_default(
     settings.values.pop(key.attribute, None)
     settings.taken[name] = None
     what = f"{name}: {error}"
-    mend = _comment(line) or f"expected: {key.kind.name}. {key.help}"
+    mend = comment_advice(line.text) or f"expected: {key.kind.name}. {key.help}"
     if key.java in _WITH_DEFAULT and not isinstance(error, OutOfRange):
         what += "; the default is used, as in Apache ZooKeeper"
         settings.add(Level.WARNING, name, what, mend, line.where, code="value_replaced")
         return
-    code = "comment_in_value" if _comment(line) else "invalid_value"
+    code = "comment_in_value" if comment_advice(line.text) else "invalid_value"
     fault = Finding(Level.ERROR, name, what, line.where, mend, code)
     if key.java is Java.START and not isinstance(error, OutOfRange):
         settings.findings.append(fault)
@@ -225,9 +225,9 @@ def _refuse(settings: Settings, key: Key, fault: Finding) -> None:
         settings.findings.append(fault)
 
 
-def _comment(line: GivenKey) -> str:
+def comment_advice(text: str) -> str:
     """What to do about a value that seems to end in a comment; empty if it does not."""
-    return _NO_COMMENT if " #" in line.text.replace("\t", " ") else ""
+    return _NO_COMMENT if " #" in text.replace("\t", " ") else ""
 
 
 def _value(settings: Settings, key: Key, name: str, line: GivenKey) -> Any:
@@ -304,8 +304,10 @@ def membership(settings: Settings, lines: Iterable[GivenKey], *, version: int = 
                 version = parse_version(line.text)
         except ValueError as error:
             what = f"{line.name}: {error}"
-            code = "comment_in_value" if _comment(line) else "invalid_value"
-            settings.add(Level.ERROR, line.name, what, _comment(line), line.where, code=code)
+            code = "comment_in_value" if comment_advice(line.text) else "invalid_value"
+            settings.add(
+                Level.ERROR, line.name, what, comment_advice(line.text), line.where, code=code
+            )
     return Membership(by_number(servers), by_number(groups), by_number(weights), version)
 
 

@@ -446,6 +446,27 @@ def install(run):
     return install
 
 
+@pytest.mark.parametrize(
+    ("line", "status"),
+    [
+        ("superUser.ann=ann", 0),
+        ("plugin.auth.staff.url=staff://a", 0),
+        ("jute.maxbuffer=8388608", 0),
+        ("tickTime=500", 2),
+        ("plugin.auth.staff.ca=/etc/zkd/staff-ca.pem", 2),
+    ],
+)
+def test_a_comment_after_a_value_is_reported_as_in_zoo_cfg(create, line, status):
+    key = line.partition("=")[0]
+    for _ in ("a new ensemble", "an existing ensemble"):
+        said = create(f"{line} # for Ann\n", "--json", status=status)
+        if status:
+            assert_error(said, "comment_in_value", key)
+        else:
+            assert [key in warning for warning in json.loads(said)["warnings"]].count(True) == 1
+        assert key not in create(f"{line}\n")
+
+
 def test_a_recipe_and_its_files_reach_present_and_later_members(run, create, plugin, install):
     assert "grade" not in create()
     shutil.rmtree("company")

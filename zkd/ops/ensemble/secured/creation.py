@@ -14,7 +14,8 @@ from zkd.base.errors import OperatorError
 from zkd.base.sasl import users as users_file
 from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.config import dynamic_files, properties
-from zkd.config.reader import is_dynamic
+from zkd.config.findings import Level
+from zkd.config.reader import comment_advice, is_dynamic
 from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.config.risks import grade, risks
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
@@ -282,6 +283,11 @@ def _warnings(
             warnings.append(
                 "only one member of a machine gets the admin port; unset admin.serverAddress"
             )
+        warnings += [
+            f"{where}: {finding.what}" + (f" ({finding.mend})" if finding.mend else "")
+            for finding in config.warnings
+            if finding.level is not Level.NOTE and finding.key != "server"  # see the voters below
+        ]
         warnings += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
     voters = len(members.voters())
     if voters == 1:
@@ -383,6 +389,9 @@ def _named_file(path: Path, key: str, where: str) -> dict[str, bytes]:
                 what, where, f"rename {path}, and change {key}", code="reserved_name"
             )
         if not path.is_file():
+            if mend := comment_advice(path.name):
+                what = f"{key}: the text after # is part of the file's name"
+                raise OperatorError(what, where, mend, code="comment_in_value")
             mend = (
                 f"put the file there; for a file that the members already have, use a path "
                 f"outside {SERVICE_CONFIGS}"
