@@ -30,10 +30,12 @@ _EPHEMERALS = click.option(
     help="Skip ephemeral znodes, or create them as persistent znodes.",
 )  # fmt: skip
 _COUNTERS = click.option(
-    "--counters", type=click.Choice([importing.AUTO, importing.KEEP, importing.RESET]),
+    "--counters",
+    type=click.Choice([importing.AUTO, importing.KEEP, importing.SOURCE, importing.RESET]),
     default=importing.AUTO, show_default=True,
-    help=f"auto keeps the sequence counters, and refuses if that takes over {STEPS_MAX:,} steps. "
-    "keep has no limit. reset lets sequential names be used again.",
+    help="auto keeps the sequence counters, raises them above all sequential names, and refuses if "
+    f"that takes over {STEPS_MAX:,} steps. keep has no limit. source is keep, but ignores the "
+    "names. reset lets sequential names be used again.",
 )  # fmt: skip
 
 
@@ -52,9 +54,9 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 
     Clients can keep writing during the export, so each znode is exported as it was when it was
     read. Containers and TTL znodes are exported as persistent znodes, because servers do not reveal
-    these types to clients. An export of / omits /zookeeper, including the quotas. In the last line,
-    `counters` has the next sequence number of each znode whose persistent children do not account
-    for it. An import by zkd 1.0.0 or earlier ignores it.
+    these types to clients. An export of / omits /zookeeper, including the quotas, and ClickHouse
+    Keeper's /keeper. In the last line, `counters` has the next sequence number of each znode whose
+    persistent children do not account for it. An import by zkd 1.0.0 or earlier ignores it.
 
     If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores
@@ -143,8 +145,8 @@ def import_(
 
     Sequence counters are advanced last, also on existing znodes, so that no sequential name is used
     twice. Start the application only after the import. Each step creates and deletes a child, which
-    requires both permissions. An export by zkd 1.0.0 or earlier has no counters; the names of
-    sequential znodes then give a lower bound.
+    requires both permissions. Each counter ends above the sequential names in FILE, also if FILE
+    has no counters. A name is sequential if it ends in a ten-digit number that begins with 0.
 
     The ACL of a new znode applies immediately, including to the creation of its children.
     Authenticate as users with the necessary permissions, or as the superuser.
@@ -179,7 +181,7 @@ def import_(
             max_request=limit,
         )
     _tell_counts(writer, as_json=as_json)
-    if contents.lacks_counters and counters != importing.RESET:
+    if contents.lacks_counters and counters in (importing.AUTO, importing.KEEP):
         terminal.tell(
             "warning: this export has no sequence counters, so they continue after the highest "
             "sequential name in it; numbers of deleted znodes can be used again, which makes "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Iterator
 from contextlib import closing
@@ -91,6 +92,64 @@ def test_names_bound_the_counters_of_an_earlier_export(
     assert next_numbers(client, "/old") == [30, 0, 1]
 
 
+@pytest.mark.parametrize("tool", ["cp", "import", "console", "etcd", "consul"])
+def test_no_counter_ends_below_a_name(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path, tool: str
+) -> None:
+    """The source's counter is too low, and the copy's own name is new to an existing parent."""
+    source, name, file = f"/low-{tool}", "log-0000000040", tmp_path / "file"
+    client.create(f"{source}/{name}", makepath=True)
+    parent = client.create(f"/parent-{tool}")
+    top = f"{parent}/job-0000000007"
+    if tool == "cp":
+        assert run_zkd("cp", "-R", source, top, running.hosts)[0] == 0
+    elif tool == "console":
+        api = Api(port_of(running)).user("digest ops:secret")
+        assert api.send("POST", "/subtree/copy", {"to": top}, path=source).status == 201
+    else:
+        if tool == "import":
+            exported(run_zkd, running.hosts, source, file)
+        elif tool == "etcd":
+            key = base64.b64encode(name.encode()).decode()
+            file.write_text(json.dumps({"kvs": [{"key": key}]}))
+        else:
+            file.write_text(json.dumps([{"key": name}]))
+        form = "--input-format", "zkd" if tool == "import" else tool
+        assert run_zkd("subtree", "import", file, running.hosts, "--into", top, *form)[0] == 0
+    assert client.create(f"{top}/log-", sequence=True) == f"{top}/log-0000000041"
+    assert client.create(f"{parent}/job-", sequence=True) == f"{parent}/job-0000000008"
+
+
+def test_the_console_moves_a_parents_counter_only_for_a_caller_who_could(
+    running: Server, client: KazooClient
+) -> None:
+    client.create("/inbox", acl=[make_acl("world", "anyone", read=True, create=True)])
+    api = Api(port_of(running)).user("digest ops:secret")
+    for name, status in (("n-0000000500", 403), ("n-0000000000", 201)):
+        body = {"to": f"/inbox/{name}"}
+        assert api.send("POST", "/subtree/copy", body, path="/table/plain").status == status
+    assert client.exists("/inbox").cversion == 1
+
+
+def test_names_that_only_look_sequential_can_be_ignored(
+    running: Server, client: KazooClient, run_zkd: RunZkd
+) -> None:
+    client.create("/phones/0301234567", makepath=True)
+    client.delete(client.create("/phones/gone"))
+    command = "cp", "-R", "/phones", "/phones-2", running.hosts
+    assert (run_zkd(*command)[0], client.exists("/phones-2")) == (2, None)
+    assert run_zkd(*command, "--counters", "source")[0] == 0
+    assert client.create("/phones-2/", sequence=True) == "/phones-2/0000000002"
+
+
+def test_a_container_whose_ephemerals_become_persistent_gets_its_counter() -> None:
+    tally = counters.CounterTally()
+    tally.note(lines.SubtreeZnode("", None, (), lines.CONTAINER))
+    tally.note(lines.SubtreeZnode("lock-0000000009", None, (), lines.EPHEMERAL))
+    assert tally.wanted("/locks") == {}
+    assert tally.wanted("/locks", ephemerals=True) == {"/locks": 10}
+
+
 @pytest.mark.parametrize("tool", [exporting, importing], ids=["export", "cp"])
 def test_a_child_that_is_newer_than_its_parents_stat_is_counted(
     running: Server,
@@ -169,7 +228,7 @@ def test_a_huge_counter_is_refused_before_any_write(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def advance(client: object, top: str, wanted: dict[str, int], *more: object) -> list[object]:
+    def advance(client: object, wanted: dict[str, int], *more: object) -> list[object]:
         assert not wanted, "these steps would take days"
         return []
 

@@ -4,6 +4,8 @@ A sequential name ends in the number of creates below its parent so far. A copy 
 creates of the children that still exist, so its names would be used a second time. No client
 request sets a counter. A counter is advanced by creating and deleting a child, once for each step.
 
+A copy's counter is at least the source's, and is above every sequential name that is copied.
+
 Source: `PrepRequestProcessor.pRequest2TxnCreate` and `DataNode.copyStat` of Apache ZooKeeper.
 """
 
@@ -23,6 +25,7 @@ from zkd.ops.client.session import Client, Sent, ZkError, ahead, ignoring
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import LOST, Progress, counter_of, patient
 from zkd.ops.client.subtree.writing import BATCH, BATCH_BYTES, OPERATION_BYTES
+from zkd.tree.paths import parent_and_name
 
 STEPS_MAX: Final = 1_000_000
 """The most steps that a copy takes without being asked to."""
@@ -45,6 +48,8 @@ class CounterTally:
         self.children: Counter[str] = Counter()
         """The children that every copy creates."""
         self._containers: set[str] = set()
+        self._is_ephemeral = False
+        """Whether the top is ephemeral."""
 
     def note(self, znode: SubtreeZnode) -> SubtreeZnode:
         """Count a znode, after its parent, and return it."""
@@ -59,45 +64,58 @@ class CounterTally:
                 self.outrun.add(parent)
                 if _SEQUENTIAL(name):
                     self.by_names[parent] = max(self.by_names.get(parent, 0), number + 1)
+        else:
+            self._is_ephemeral = znode.kind == EPHEMERAL
         return znode
 
-    def read_again(self, client: Client, top: str) -> None:
+    def read_again(self, client: Client, top: str, of_keeper: bool) -> None:
         """Update the counters in `outrun` from the source at `top`. Raises ZkError."""
-        self.counters |= counters_at(client, top, list(self.outrun))
+        relative = {joined(top, path): path for path in self.outrun}
+        for path, counter in counters_at(client, list(relative), of_keeper).items():
+            self.counters[relative[path]] = counter
 
-    def needed(self, counters: Mapping[str, int] | None = None) -> dict[str, int]:
-        """Return the counters that creating the children does not reach. `counters` defaults to the
-        noted counters. An empty container is left out, because a server removes it once it was
-        used."""
+    def needed(self, *, names: bool = False, ephemerals: bool = False) -> dict[str, int]:
+        """Return the counters that creating the children does not reach. With `names`, each is
+        above its sequential children. `ephemerals`: the copy creates these znodes too. An empty
+        container is left out, because a server removes it once it was used."""
+        counters = Counter(self.counters) | Counter(self.by_names if names else {})
+        filled = self.children if ephemerals else +self.children
         return {
             path: counter
-            for path, counter in (self.counters if counters is None else counters).items()
-            if counter > self.children[path]
-            and (self.children[path] or path not in self._containers)
+            for path, counter in counters.items()
+            if counter > self.children[path] and (path in filled or path not in self._containers)
         }
 
+    def wanted(self, top: str, *, names: bool = True, ephemerals: bool = False) -> dict[str, int]:
+        """Return the `needed` counters of a copy at `top`, by their whole paths. If `top` has a
+        sequential name, they include the counter of its parent."""
+        needed = self.needed(names=names, ephemerals=ephemerals)
+        wanted = {joined(top, path): counter for path, counter in needed.items()}
+        if names and _SEQUENTIAL(top) and (ephemerals or not self._is_ephemeral):
+            wanted[parent_and_name(top)[0]] = int(top[-10:]) + 1
+        return wanted
 
-def counters_at(client: Client, top: str, paths: list[str]) -> dict[str, int]:
-    """The counters at relative paths, except for missing and unreadable znodes. Raises ZkError."""
+
+def counters_at(client: Client, paths: list[str], of_keeper: bool = False) -> dict[str, int]:
+    """The counters at these paths, except for missing and unreadable znodes. Raises ZkError."""
 
     def read() -> dict[str, int]:
         counters = {}
-        requests = ((path, rq.read(Op.EXISTS, client.full(joined(top, path)))) for path in paths)
-        sending = ((path, client.send(request)) for path, request in requests)
+        sending = ((path, client.send(rq.read(Op.EXISTS, client.full(path)))) for path in paths)
         for path, sent in ahead(sending, _READS_IN_FLIGHT):
             with ignoring(Err.NO_NODE, Err.NO_AUTH):
-                counters[path] = counter_of(client.receive(sent, joined(top, path)).stat)
+                counters[path] = counter_of(client.receive(sent, path).stat, of_keeper)
         return counters
 
     return patient(client, read)
 
 
 def lacking(
-    client: Client, top: str, wanted: Mapping[str, int], children: Mapping[str, int]
+    client: Client, wanted: Mapping[str, int], children: Mapping[str, int]
 ) -> dict[str, int]:
-    """The steps that each counter below `top` lacks, once its znode has at least this number of
-    children. Raises ZkError."""
-    present = counters_at(client, top, list(wanted))
+    """The steps that each counter lacks, once its znode has at least this number of children.
+    Raises ZkError."""
+    present = counters_at(client, list(wanted))
     steps = {
         path: counter - max(present.get(path, 0), children.get(path, 0))
         for path, counter in wanted.items()
@@ -106,23 +124,23 @@ def lacking(
 
 
 def advance(
-    client: Client, top: str, wanted: Mapping[str, int], max_request: int, progress: Progress
+    client: Client, wanted: Mapping[str, int], max_request: int, progress: Progress
 ) -> list[ZkError]:
-    """Bring the counters below `top` to at least these values. Return the refusal for each counter
+    """Bring the counters to at least these values. Return the refusal for each counter
     that stays behind. Raises ZkError for a lost connection."""
-    return patient(client, partial(_advance, client, top, wanted, max_request, progress))
+    return patient(client, partial(_advance, client, wanted, max_request, progress))
 
 
 def _advance(
-    client: Client, top: str, wanted: Mapping[str, int], max_request: int, progress: Progress
+    client: Client, wanted: Mapping[str, int], max_request: int, progress: Progress
 ) -> list[ZkError]:
-    steps = lacking(client, top, wanted, {})
+    steps = lacking(client, wanted, {})
     name, total, done = f"zkd-{secrets.token_hex(4)}", sum(steps.values()), 0
     refusals: dict[str, ZkError] = {}
 
     def sending() -> Iterator[tuple[str, int, Sent]]:
-        for relative, left in steps.items():
-            child = client.full(joined(path := joined(top, relative), name))
+        for path, left in steps.items():
+            child = client.full(joined(path, name))
             step = [
                 rq.create(child, None, WORLD_ALL, CreateMode.PERSISTENT, 0),
                 rq.delete(child, -1),

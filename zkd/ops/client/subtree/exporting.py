@@ -17,7 +17,7 @@ from zkd.base.system.files import replacing
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import lines
 from zkd.ops.client.subtree.counters import CounterTally
-from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree
+from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, is_keeper, subtree, total_of
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
 from zkd.plugins.api import SnapshotNode
@@ -52,10 +52,11 @@ def export_served(
     client.sync(top)
     zxid, total = client.last_zxid, 0
     with suppress(ZkError):
-        total = client.descendants_count(top) + 1 if with_total else 0
+        total = total_of(client, top) if with_total else 0
     refused: list[str] = []
-    znodes = (znode.relative_to(top) for znode in subtree(client, top, refused))
-    finish = partial(CounterTally.read_again, client=client, top=top)
+    of_keeper = is_keeper(client)
+    znodes = (znode.relative_to(top, of_keeper) for znode in subtree(client, top, refused))
+    finish = partial(CounterTally.read_again, client=client, top=top, of_keeper=of_keeper)
     return export(znodes, top, zxid, file, progress, total, refused, finish), refused
 
 

@@ -14,14 +14,16 @@ from zkd.ops.client.session import Client
 from zkd.ops.client.subtree import counters, key_values, lines
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.lines import SubtreeZnode, joined
-from zkd.ops.client.subtree.reading import Progress, subtree
+from zkd.ops.client.subtree.reading import Progress, is_keeper, subtree, total_of
 from zkd.ops.client.subtree.writing import SubtreeWriter, request_bytes
 from zkd.ops.client.text import checked
 
 AUTO: Final = "auto"
 KEEP: Final = "keep"
+SOURCE: Final = "source"
 RESET: Final = "reset"
-"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`."""
+"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`.
+SOURCE is KEEP, but ignores the names."""
 
 
 class ImportFile(NamedTuple):
@@ -30,14 +32,12 @@ class ImportFile(NamedTuple):
     top: str
     znodes: Iterable[SubtreeZnode]
     paths: set[str]
+    tally: CounterTally
     has_acls: bool = True
     implied: Container[str] = ()
     """The paths that are only the parents of keys, and have no data in the file."""
-    counters: Mapping[str, int] = {}
-    """The sequence counters that the creation of `children` does not reach."""
-    children: Mapping[str, int] = {}
     lacks_counters: bool = False
-    """Whether the file is an export without counters, so that `counters` are lower bounds."""
+    """Whether the file is an export without counters, so that only its names bound them."""
 
 
 @contextmanager
@@ -51,14 +51,15 @@ def examined(
     """
     if form != "zkd":
         keys, top = key_values.parse(file.read(), form, name), top or "/"
-        for znode in keys.znodes:
+        tally = CounterTally()
+        for znode in map(tally.note, keys.znodes):
             where = f"{name}, key {znode.path!r}"
             if top == "/" and znode.path == "zookeeper":
                 mend = "use --into to import the keys under another path"
                 raise OperatorError("/zookeeper is reserved for the servers", where, mend)
             _require_size(znode, top, limit, where)
         paths = {znode.path for znode in keys.znodes}
-        yield ImportFile(top, keys.znodes, paths, False, keys.implied)
+        yield ImportFile(top, keys.znodes, paths, tally, False, keys.implied)
         return
     with ExitStack() as stack:
         if not file.seekable() or file.tell():
@@ -81,16 +82,14 @@ def write(
 ) -> SubtreeWriter:
     """Import an examined file. `mode` is for the counters. `options` are further arguments of the
     writer that is returned."""
-    top, znodes, paths, has_acls, implied, wanted, children, _ = contents
+    top, znodes, paths, tally, has_acls, implied, _ = contents
     _require_parent(client, top)
-    steps = {} if mode == RESET else counters.lacking(client, top, wanted, children)
-    if mode == AUTO:
-        _require_few(steps, top)
     writer = SubtreeWriter(client, top, keep_acls=not has_acls, keep_data=implied, **options)
+    wanted = _counters_to_advance(writer, tally, mode)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
     if deletes:
         writer.delete_others(paths.__contains__)
-    _advance(writer, {path: wanted[path] for path in steps}, progress)
+    _advance(writer, wanted, progress)
     return writer
 
 
@@ -118,44 +117,59 @@ def copy(
             "the znode has children", source, "use -R to copy the whole subtree", code="not_empty"
         )
     _require_parent(client, top)
-    if mode == AUTO:
+    writer, of_keeper = SubtreeWriter(client, top, ephemerals=ephemerals), is_keeper(client)
+    if mode == AUTO:  # refuse before the first write
         first = CounterTally()
         for znode in subtree(client, source, [], acl=False):
-            first.note(znode.relative_to(source))
-        _require_few({path: n - first.children[path] for path, n in first.needed().items()}, source)
-    total = client.descendants_count(source) + 1 if stat.numChildren else 1
-    writer = SubtreeWriter(client, top, ephemerals=ephemerals)
+            first.note(znode.relative_to(source, of_keeper))
+        _counters_to_advance(writer, first, AUTO)
+        mode = KEEP
+    total = total_of(client, source) if stat.numChildren else 1
     refused: list[str] = []
-    znodes = (znode.relative_to(source) for znode in subtree(client, source, refused))
+    znodes = (znode.relative_to(source, of_keeper) for znode in subtree(client, source, refused))
     tally = CounterTally()
     writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
-    if mode != RESET:
-        tally.read_again(client, source)
-        _advance(writer, tally.needed(), progress)
+    tally.read_again(client, source, of_keeper)
+    _advance(writer, _counters_to_advance(writer, tally, mode), progress)
     return writer, refused
 
 
-def _require_few(steps: Mapping[str, int], top: str) -> None:
+def _counters_to_advance(writer: SubtreeWriter, tally: CounterTally, mode: str) -> dict[str, int]:
+    """Return the counters that the writer's creates leave too low, with their wanted values.
+    Raises OperatorError if `mode` forbids so many steps."""
+    if mode == RESET:
+        return {}
+    wanted = tally.wanted(writer.top, names=mode != SOURCE, ephemerals=writer.ephemerals)
+    children = {joined(writer.top, path): count for path, count in tally.children.items()}
+    steps = counters.lacking(writer.client, wanted, children)
+    if mode == AUTO:
+        _require_few(steps)
+    return {path: wanted[path] for path in steps}
+
+
+def _require_few(steps: Mapping[str, int]) -> None:
     """Raise OperatorError if advancing the counters by these steps would take too long."""
     if (total := sum(steps.values())) > counters.STEPS_MAX:
         path = max(steps, key=steps.__getitem__)
         raise OperatorError(
             f"keeping the sequence counters requires {total:,} creates and deletes, "
             f"{steps[path]:,} of them for this znode; the limit is {counters.STEPS_MAX:,}",
-            printable(joined(top, path)),
-            "nothing was written; add --counters keep to wait for them, or --counters reset if no "
+            printable(path),
+            "nothing was written; add --counters keep to wait for them, --counters source if the "
+            "names of its children only look sequential, or --counters reset if no "
             "application relies on sequential names in this subtree; `zkd restore --path` sets "
             "counters at once",
         )
 
 
 def _advance(writer: SubtreeWriter, wanted: Mapping[str, int], progress: Progress) -> None:
-    """Advance the counters below the writer's top, or only name them in a plan."""
+    """Advance the counters, or only name them in a plan."""
     for path in wanted:
-        writer.tell("advance the sequence counter of", joined(writer.top, path))
+        writer.tell("advance the sequence counter of", path)
     if not writer.plan:
-        place = writer.client, writer.top
-        writer.counters_behind = counters.advance(*place, wanted, writer.max_request, progress)
+        writer.counters_behind = counters.advance(
+            writer.client, wanted, writer.max_request, progress
+        )
     writer.counts.counters_advanced = len(wanted) - len(writer.counters_behind)
 
 
@@ -191,14 +205,12 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
             "export the subtree as a user who can read all of it, or omit --delete-others",
             code="export_incomplete",
         )
-    stated = last.get("counters", tally.by_names)
-    wanted = tally.needed(
-        {path: stated[path] for path in stated if path in known and path not in childless}
-    )
+    stated = last.get("counters", {})
+    tally.counters = {
+        path: stated[path] for path in stated if path in known and path not in childless
+    }
     is_old = "counters" not in last and last["zxid"] is not None
-    return ImportFile(
-        top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old
-    )
+    return ImportFile(top, (), known, tally, lacks_counters=is_old)
 
 
 def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:

@@ -236,7 +236,13 @@ def _data(fields: dict[str, Any]) -> bytes | None:
 
 
 def _acl(entries: Any) -> tuple[ACL, ...]:
-    if not isinstance(entries, list) or not entries:
+    if entries == []:
+        raise NotSent(
+            'the acl is empty, whereas an open znode has ["world:anyone:cdrwa"]; if zkd 1.1.0 or '
+            "earlier exported this file from ClickHouse Keeper, its sequence counters can be too "
+            "low as well, so export again with this version"
+        )
+    if not isinstance(entries, list):
         raise NotSent('the acl is missing; an example is ["world:anyone:cdrwa"]')
     return tuple(_acl_entry(entry) for entry in entries)
 

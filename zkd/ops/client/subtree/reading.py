@@ -8,10 +8,11 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from zkd.base.jute.protocol import Err, Op
-from zkd.base.jute.records import ACL, Stat
+from zkd.base.jute.records import ACL, WORLD_ALL, Stat
 from zkd.ops.client import requests as rq
 from zkd.ops.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead, ignoring
 from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode, joined
+from zkd.tree.paths import KEEPER
 
 Result = TypeVar("Result")
 Progress = Callable[[str, int, int], None]
@@ -38,18 +39,41 @@ class Found(NamedTuple):
     stat: Stat
     acl: tuple[ACL, ...] = ()
 
-    def relative_to(self, top: str) -> SubtreeZnode:
+    def relative_to(self, top: str, of_keeper: bool = False) -> SubtreeZnode:
         """Return this znode as part of the subtree at `top`. A container or TTL znode becomes
-        persistent, because servers do not tell clients these types."""
+        persistent, because servers do not tell clients these types. ClickHouse Keeper reports
+        an open ACL as an empty list."""
         path = self.path[len(top) :].lstrip("/")
         kind = EPHEMERAL if self.stat.ephemeralOwner else PERSISTENT
-        return SubtreeZnode(path, self.data, self.acl, kind, counter=counter_of(self.stat))
+        counter = counter_of(self.stat, of_keeper)
+        return SubtreeZnode(path, self.data, self.acl or WORLD_ALL, kind, counter=counter)
 
 
-def counter_of(stat: Stat) -> int:
+def counter_of(stat: Stat, of_keeper: bool = False) -> int:
     """The number of creates below a znode. Its cversion is twice that number, less the children,
-    and wraps at 32 bits."""
+    and wraps at 32 bits.
+
+    ClickHouse Keeper hides its counter, and the result is an upper bound. Each create raises the
+    cversion, and `clickhouse-keeper-converter` gives the counter and the cversion the same value.
+    """
+    if of_keeper:
+        return stat.cversion & 0xFFFFFFFF
     return (stat.cversion + stat.numChildren & 0xFFFFFFFF) // 2
+
+
+def is_keeper(client: Client) -> bool:
+    """Whether the server is ClickHouse Keeper, whose /keeper no transaction has created. zkd
+    answers only for the znodes below that path. Raises ZkError."""
+    with ignoring(Err.NO_NODE, Err.NO_AUTH):
+        reply = patient(client, partial(client.call, rq.read(Op.EXISTS, KEEPER), None))
+        return bool(reply.stat.czxid == 0)
+    return False
+
+
+def total_of(client: Client, top: str) -> int:
+    """The number of znodes in a subtree, for `Progress`. It is 0 for ClickHouse Keeper, which
+    would close the connection at this request. Raises ZkError."""
+    return 0 if is_keeper(client) else client.descendants_count(top) + 1
 
 
 def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found | ZkError]:
@@ -143,8 +167,9 @@ def subtree(
             some = _some(parents, _AT_ONCE - len(paths))
             listings = patient(client, partial(client.children_of_many, some))
             for path, names in _listed(some, listings, refused):
-                if client.full(path) == "/" and OWN in names:
-                    names.remove(OWN)
+                if client.full(path) == "/":
+                    own = (OWN, KEEPER[1:]) if KEEPER[1:] in names and is_keeper(client) else (OWN,)
+                    names = [name for name in names if name not in own]
                 listed(path, names)
                 paths.extend(joined(path, name) for name in names)
         some = [paths.popleft() for _ in range(min(_AT_ONCE, len(paths)))]

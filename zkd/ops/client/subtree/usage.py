@@ -8,7 +8,7 @@ from itertools import accumulate, groupby
 
 from zkd.ops.client.session import Client
 from zkd.ops.client.subtree.lines import joined
-from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree
+from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree, total_of
 from zkd.plugins.api import SnapshotNode
 
 LISTING_BYTES = 16 + 4 + 68
@@ -38,7 +38,7 @@ class Usages:
     def count_served(self, client: Client, progress: Progress) -> list[str]:
         """Count the subtree on a server. Return the paths that an ACL hides. Raises ZkError."""
         refused: list[str] = []
-        total = client.get(self._top)[1].numChildren and client.descendants_count(self._top) + 1
+        total = client.get(self._top)[1].numChildren and total_of(client, self._top)
         znodes = subtree(client, self._top, refused, acl=False, listed=self.listed)
         for done, znode in enumerate(znodes, 1):
             self.add(znode.path, len(znode.data or b""))

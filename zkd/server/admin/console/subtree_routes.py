@@ -134,7 +134,7 @@ def copy(call: Call) -> Json:
         raise ApiError("bad_request", "`to` must be the path of a znode, such as /app/b.")
     if is_below(top, source) or is_below(top, SYSTEM):
         raise ApiError("refused", f"The copy cannot be inside its source, or inside {SYSTEM}.")
-    call.parent(top, Perm.CREATE)
+    present = int_at(call.parent(top, Perm.CREATE).stat, CVERSION) & lines.COUNTER_MAX
     if call.console.frontends.znodes([top]):
         raise ApiError("node_exists", f"{top} already exists. Choose another path.")
     subtree = read(call, source, "zkd cp", COPIED_MAX, with_data=True)
@@ -157,8 +157,12 @@ def copy(call: Call) -> Json:
             acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
     if not creations:
         raise ApiError("refused", "An ephemeral znode cannot be copied.")
-    needed = tally.needed().items()
-    counters = [part for path, n in needed for part in _counter_parts(lines.joined(top, path), n)]
+    wanted, above = tally.wanted(top), parent_and_name(top)[0]
+    if wanted.get(above, 0) > present + 1:
+        call.parent(top, Perm.DELETE)  # a client advances a counter by creates and deletes
+    else:
+        wanted.pop(above, None)
+    counters = [part for path, counter in wanted.items() for part in _counter_parts(path, counter)]
     with batches.writer(call, "copy", list(creations.items()), {}, counters) as writer:
         for batch in writer.batches(writing.BATCH):
             writer.send(batch)
