@@ -20,9 +20,9 @@ from zkd.config.explain import KeyRow, rows
 from zkd.config.findings import Finding, Level
 from zkd.config.key import KeyAction
 from zkd.config.loader import Examination
-from zkd.config.model import Config
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.config_check import examine_here
+from zkd.ops.diagnosis.config_check import examine_here, risks_here, running_findings
+from zkd.ops.diagnosis.text_check import examine_text
 from zkd.plugins.checking import probe_back_ends
 
 INDENT = 4
@@ -42,6 +42,10 @@ def config() -> None:
 @config.command()
 @options.server()
 @click.option("--strict", is_flag=True, help="Treat unknown keys as errors.")
+@click.option(
+    "--text-only", is_flag=True,
+    help="Check only the text, without this host's files, addresses and plugins; for CI.",
+)  # fmt: skip
 @click.option("--all", "everything", is_flag=True, help="Also show the keys that are not set.")
 @click.option(
     "--security", is_flag=True, help="Grade the security of the configuration from A to F."
@@ -60,33 +64,46 @@ def config() -> None:
 @options.settings("Override a key, as with `zkd serve`; may be repeated.")
 def check(
     target: Target, strict: bool, everything: bool, security: bool, measured: bool, connect: bool,
-    as_json: bool, quiet: bool, settings: dict[str, str],
+    text_only: bool, as_json: bool, quiet: bool, settings: dict[str, str],
 ) -> None:  # fmt: skip
     """Check a server's CONFIG and explain each key.
 
     The command runs the steps of a start that need no port and create no file: it loads the
     plugins, key stores and logins, and tests the directories and addresses. Run it on the server's
-    host, as root or as the server's user.
+    host, as root or as the server's user. On any other host, use --text-only.
 
     Exit status: 1 if there are errors.
     """
+    if text_only and (measured or connect):
+        raise click.UsageError("--text-only cannot be combined with --measure or --connect")
     file = target.config_file
     if target.log_dir is not None:
         settings["dataLogDir"] = str(target.log_dir)
-    examined = examine_here(file, settings, strict=strict, measured=measured)
-    if examined.config is not None:
+    if text_only:
+        examined = examine_text(file, settings, strict=strict)
+    else:
+        examined = examine_here(file, settings, strict=strict, measured=measured)
+    if examined.config is not None and not text_only:
         from zkd.server.supervisor import dry_run  # imports most of the server
 
         tried = dry_run.findings(examined.config, with_plugins=not examined.errors)
-        examined = replace(examined, findings=(*examined.findings, *tried))
+        differing = running_findings(file, examined, settings)
+        examined = replace(examined, findings=(*examined.findings, *tried, *differing))
     if connect and examined.config is not None and not examined.errors:
         probed = probe_back_ends(examined.config.raw)
         examined = replace(examined, findings=(*examined.findings, *probed))
     listed = rows(examined, everything=everything)
+    reported = None
+    if examined.config is not None and (as_json or security):
+        reported = (
+            risks.risks(examined.config, with_files=False)
+            if text_only
+            else risks_here(file, examined, settings)
+        )
     if as_json:
-        options.print_json(_report(file, examined, listed), indent=2)
-    elif security and examined.config is not None:
-        _print_risks(_risks(examined.config))
+        options.print_json(_report(file, examined, listed, reported), indent=2)
+    elif reported is not None:
+        _print_risks(reported)
         for error in examined.errors:
             _print_finding(Console(highlight=False), error)
     else:
@@ -107,25 +124,17 @@ def sample_() -> None:
     click.echo(sample(), nl=False)
 
 
-def _report(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> dict[str, Any]:
+def _report(
+    file: Path, examined: Examination, listed: Sequence[KeyRow], reported: list[risks.Risk] | None
+) -> dict[str, Any]:
+    security = None if reported is None else {"grade": risks.grade(reported), "risks": reported}
     return {
         "file": str(file),
         "ok": not examined.errors,
         "keys": listed,
         "findings": examined.findings,
-        "security": None if examined.config is None else _security(examined.config),
+        "security": security,
     }
-
-
-def _security(config: Config) -> dict[str, Any]:
-    reported = _risks(config)
-    return {"grade": risks.grade(reported), "risks": reported}
-
-
-def _risks(config: Config) -> list[risks.Risk]:
-    from zkd.config.tls.examine import share_a_ca  # cryptography is slow to import
-
-    return risks.risks(config, share_a_ca)
 
 
 def _print_risks(reported: Sequence[risks.Risk]) -> None:

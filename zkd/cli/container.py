@@ -7,10 +7,10 @@ import sys
 
 import click
 
-from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.cli.terminal import warn
+from zkd.config import running
 from zkd.ops.container import files
 from zkd.ops.container.health import fault
 
@@ -67,7 +67,7 @@ def health(live: bool, as_json: bool) -> None:
     """
     source = files.source_of(os.environ)
     if source.file.exists():
-        reason = fault(configuration.load(source.file, source.overrides), live=live)
+        reason = fault(running.load(source.file, source.overrides), live=live)
     else:
         reason = f"the server has not started: {source.file} does not exist"
     report = {"healthy": not reason, "reason": reason or None}

@@ -1,8 +1,8 @@
 """Reads, validates and explains zoo.cfg: all keys of Apache ZooKeeper, and zkd's own keys.
 
 `load` is what a server calls; `examine` also gives the findings of a configuration that cannot be
-used. The table of keys is in `zkd.config.keys`, the attributes in `zkd.config.model` and
-`zkd.config.sections`.
+used. Commands call `running.load`. The table of keys is in `zkd.config.keys`, the attributes in
+`zkd.config.model` and `zkd.config.sections`.
 """
 
 from __future__ import annotations

@@ -29,6 +29,8 @@ STATEMENT: Final = "holds"
 """In the directory of the sockets: the device and the inode of dataDir."""
 WHEREABOUTS: Final = "serves"
 """In the directory of the sockets: `Whereabouts` as a JSON array."""
+SETTINGS: Final = "settings"
+"""In the directory of the sockets: the statement that running.py describes."""
 _OF_A_SERVER: Final = re.compile(r"(frontend-\d+|peer|storage|admin)\.\d+d?")
 _CREDENTIALS: Final = struct.Struct("iII")
 """Linux's `struct ucred`: process, user, group."""
@@ -70,6 +72,11 @@ def whereabouts(sockets: Path) -> Whereabouts:
 def state(sockets: Path, data_dir: Path) -> None:
     """Bring the statement of the calling server up to date. Raises OSError."""
     _update(sockets / STATEMENT, _inode_of(data_dir))
+
+
+def state_settings(sockets: Path, statement: bytes) -> None:
+    """Bring the stated settings of the calling server up to date. Raises OSError."""
+    _update(sockets / SETTINGS, statement)
 
 
 def _update(path: Path, text: bytes) -> None:

@@ -7,10 +7,11 @@ and creates nothing.
 from __future__ import annotations
 
 import contextlib
+import copy
 import dataclasses
 import glob
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
@@ -50,6 +51,12 @@ class Examination:
     def errors(self) -> tuple[Finding, ...]:
         return tuple(finding for finding in self.findings if finding.level is Level.ERROR)
 
+    def valid_config(self, path: str | Path | None) -> Config:
+        """Return `config`, or raise ConfigError with all errors of the file at `path`."""
+        if self.config is None:
+            raise ConfigError(self.errors, str(path or COMMAND_LINE))
+        return self.config
+
 
 def load(
     path: str | Path | None, overrides: Mapping[str, str] | None = None, *, strict: bool = False
@@ -58,26 +65,33 @@ def load(
 
     `strict` refuses unknown keys. Raises ConfigError (an OperatorError) that tells all errors.
     """
-    examined = examine(path, overrides, strict=strict)
-    if examined.config is None:
-        raise ConfigError(examined.errors, str(path or COMMAND_LINE))
-    return examined.config
+    return examine(path, overrides, strict=strict).valid_config(path)
 
 
 def examine(
-    path: str | Path | None, overrides: Mapping[str, str] | None = None, *, strict: bool = False
+    path: str | Path | None,
+    overrides: Mapping[str, str] | None = None,
+    *,
+    strict: bool = False,
+    text_only: bool = False,
+    skips: Callable[[str], bool] = lambda name: False,
 ) -> Examination:
-    """Read everything and find all errors. Raises OperatorError only if the file is unreadable."""
+    """Read everything and find all errors. Raises OperatorError only if the file is unreadable.
+
+    `text_only`: read nothing in dataDir, and look for the dynamic file only beside `path`.
+    `skips` selects the keys whose lines in the file are ignored.
+    """
     source = Path(path) if path is not None else None
     lines: list[GivenKey] = []
     findings: list[Finding] = []
     if source is not None:
         lines, findings = reader.given(_bytes(source), source)
+    lines = [line for line in lines if not skips(line.name)]
     options = [GivenKey(name, text, COMMAND_LINE) for name, text in (overrides or {}).items()]
     lines, options = jaas_lines.resolved(lines, options)
     settings = reader.read(lines, options)
     settings.findings[:0] = findings
-    config = _build(settings, source)
+    config = _build(settings, source, text_only=text_only)
     found = tuple(map(_refused, settings.findings)) if strict else tuple(settings.findings)
     found = _without_secrets(found, [*lines, *options])
     if any(finding.level is Level.ERROR for finding in found):
@@ -146,14 +160,43 @@ def _bytes(path: Path) -> bytes:
         ) from error
 
 
-def _build(settings: Settings, source: Path | None) -> Config | None:
-    values = settings.values
+def _build(settings: Settings, source: Path | None, *, text_only: bool) -> Config | None:
     if source is None:
-        resolve.without_file(values)
+        resolve.without_file(settings.values)
     resolve.fill_in(settings, source, os.environ)
     before = len(settings.findings)
-    listed = _membership(settings)
-    kept = _remembered(settings) if listed.servers else None
+    listed = _membership(settings, source.parent if source and text_only else None)
+    kept = _remembered(settings) if listed.servers and not text_only else None
+    # What a member lacks is nothing to tell where its lines could not be read.
+    whole = not any(
+        finding.level is Level.ERROR or finding.code == "not_checked"
+        for finding in settings.findings[before:]
+    )
+    if not text_only:
+        my_id = _my_id(settings) if listed.servers else None
+        return _of_member(settings, source, listed, kept, my_id, whole=whole)
+
+    def misfit(sid: int) -> tuple[int, int]:
+        trial = copy.deepcopy(settings)
+        _of_member(trial, source, listed, None, sid, whole=whole)
+        return sum(one.level is Level.ERROR for one in trial.findings), len(trial.findings)
+
+    likeliest = min(listed.servers, key=misfit, default=None)
+    config = _of_member(settings, source, listed, None, likeliest, whole=whole)
+    return config and dataclasses.replace(config, my_id=None)
+
+
+def _of_member(
+    settings: Settings,
+    source: Path | None,
+    listed: Membership,
+    kept: remembered.Remembered | None,
+    my_id: int | None,
+    *,
+    whole: bool,
+) -> Config | None:
+    """Check the settings for the server `my_id`. `whole`: all server lines could be read."""
+    values = settings.values
     membership = remembered.in_force(listed, kept)
     agreed = kept is not None and membership is kept.active and membership.version > 0
     if agreed and not remembered.is_like(listed, membership):
@@ -164,9 +207,6 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
         settings.add(
             Level.NOTE, "server", what, "use zkd ensemble to change the members", code="ignored_key"
         )
-    # What a member lacks is nothing to tell where its lines could not be read.
-    whole = all(finding.level is not Level.ERROR for finding in settings.findings[before:])
-    my_id = _my_id(settings) if membership.servers else None
     standalone = values.get("standalone_enabled", True)
     distributed = whole and resolve.check_membership(
         settings,
@@ -199,6 +239,7 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
         **_arguments(values),
         source=source.absolute() if source else None,
         raw=MappingProxyType(settings.texts() | folders),
+        overridden=frozenset(key for key, at in settings.where.items() if at == COMMAND_LINE),
         listed=listed,
         membership=membership,
         my_id=my_id,
@@ -223,7 +264,8 @@ def _arguments(values: Mapping[str, Any]) -> dict[str, Any]:
     return arguments
 
 
-def _membership(settings: Settings) -> Membership:
+def _membership(settings: Settings, beside: Path | None = None) -> Membership:
+    """The server lines. With `beside`, the dynamic file is in that directory, and is optional."""
     dynamic: Path | None = settings.values.get("dynamic_config_file")
     if dynamic is None:
         return reader.membership(settings, settings.dynamic)
@@ -237,6 +279,10 @@ def _membership(settings: Settings) -> Membership:
             line.where,
             code="misplaced_key",
         )
+    if beside is not None and not os.access(dynamic := beside / dynamic.name, os.F_OK):
+        what, mend = "the server lines were not checked", f"put the dynamic file at {dynamic}"
+        settings.add(Level.NOTE, "dynamicConfigFile", what, mend, code="not_checked")
+        return Membership()
     try:
         data = _bytes(dynamic)
     except OperatorError as error:

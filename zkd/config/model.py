@@ -51,6 +51,7 @@ class Config(
 
     source: the file, or None. warnings: findings that did not refuse it. raw: text of each key that
     was set, by the table's name, and the two directories (secrets included: never print it).
+    overridden: the keys that were set outside the file.
     listed: the server lines of the files. membership: those in force, which a reconfiguration may
     have changed since. my_id: from dataDir/myid, None if there is no such file. distributed: this
     server is a member of an ensemble (otherwise it is standalone). listen_port and
@@ -60,6 +61,7 @@ class Config(
     source: Path | None = None
     warnings: tuple[Finding, ...] = ()
     raw: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), repr=False)
+    overridden: frozenset[str] = frozenset()
     listed: Membership = field(default_factory=Membership)
     membership: Membership = field(default_factory=Membership)
     my_id: int | None = None

@@ -6,7 +6,7 @@ server. The others are logged, and wait for a restart.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from operator import attrgetter
 from types import MappingProxyType
@@ -17,6 +17,7 @@ from zkd.config.key import KeyAction
 from zkd.config.model import Config
 
 PLUGIN: Final = "plugin."
+RELOADABLE: Final = frozenset(key.name for key in keys.TABLE if key.reloadable)
 RELOADED: Final = "reloaded"
 RESTART: Final = "restart"
 OUTDATED: Final = "outdated"
@@ -52,6 +53,17 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
     if (old.membership, old.my_id) != (new.membership, new.my_id):
         fixed.append("server.N")
     return ChangedSettings(tuple(names), changed), tuple(fixed)
+
+
+def take_texts(config: Config, new: Config, names: Container[str]) -> None:
+    """Update `config.raw` for these rows of the table, whose values in `new` are now in force."""
+
+    def is_named(name: str) -> bool:
+        return (key := keys.find(name)) is not None and key.name in names
+
+    raw = {name: text for name, text in config.raw.items() if not is_named(name)}
+    raw |= {name: text for name, text in new.raw.items() if is_named(name)}
+    config.take({"raw": MappingProxyType(raw)})
 
 
 def plugin_keys(raw: Mapping[str, str]) -> dict[str, str]:

@@ -68,12 +68,16 @@ def _same_file(one: StoreSettings, other: StoreSettings) -> bool:
     return one.trust_store_location == other.trust_store_location
 
 
-def risks(config: Config, share_a_ca: StoreComparison = _same_file) -> list[Risk]:
+def risks(
+    config: Config, share_a_ca: StoreComparison = _same_file, *, with_files: bool = True
+) -> list[Risk]:
     """All risks of a configuration, the worst first.
 
     `share_a_ca` compares two trust stores. The default is for files that do not exist yet.
+    `with_files`: also judge the permissions of this host's files.
     """
-    found = [risk for check in CHECKS for risk in check(config)]
+    checks = (check for check in CHECKS if with_files or check is not _files)
+    found = [risk for check in checks for risk in check(config)]
     found += _clients_as_members(config, share_a_ca)
     return sorted(found, key=lambda risk: risk.grade, reverse=True)
 

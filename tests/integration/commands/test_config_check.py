@@ -63,6 +63,16 @@ REFUSED = {
     "quorum SASL": (MEMBER + "quorum.auth.enableSasl=true", "no_credentials --for-servers"),
 }
 """The lines of each wrong configuration, and the code and the facts of its error."""
+OF_THE_TEXT = {
+    "no key store": "missing_key",
+    "old protocols": "unsupported",
+    "certificate scheme": "plugin_disabled",
+    "SASL without users": "no_credentials",
+    "one port twice": "conflicting_keys",
+    "quorum TLS": "missing_key",
+    "quorum SASL": "no_credentials",
+}
+"""The cases that need neither this host nor a plugin, with their codes."""
 STARTED = ("no key store", "rule", "quorum SASL")
 """The cases whose start is also run by `make test`."""
 
@@ -117,6 +127,16 @@ def test_the_check_names_the_one_error(name: str, files: Path, run_zkd: RunZkd) 
     assert status == 1
     assert_facts(error, *expected.split())
     assert set(files.rglob("*")) == before
+
+
+@pytest.mark.parametrize("name", REFUSED)
+def test_text_only_reports_only_the_errors_of_the_text(
+    name: str, files: Path, run_zkd: RunZkd
+) -> None:
+    server = configured(REFUSED[name][0], files)
+    status, output = run_zkd("config", "check", "--text-only", "--json", server.config)
+    codes = [one["code"] for one in json.loads(output)["findings"] if one["level"] == "error"]
+    assert (status, codes) == ((1, [OF_THE_TEXT[name]]) if name in OF_THE_TEXT else (0, []))
 
 
 @pytest.mark.slow("repetitions")

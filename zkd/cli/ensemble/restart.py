@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import click
@@ -94,7 +95,9 @@ def _roll(
     name: str, target: Target, canary: bool, plan: bool, as_json: bool, **settings: Any
 ) -> int:
     rolling = Rolling(
-        target, tell=lambda text: click.echo(printable(text), err=as_json), **settings
+        replace(target, restarts=True),
+        tell=lambda text: click.echo(printable(text), err=as_json),
+        **settings,
     )
     ensemble, left, faults = rolling.prepare()
     if plan:

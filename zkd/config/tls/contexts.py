@@ -206,6 +206,27 @@ class Stores:
             self._log.info("tls.reloaded", keys=f"{self.prefix}*")
         return True
 
+    def check_keys(self) -> None:
+        """Raise OperatorError if the settings do not suffice for listening. No file is read."""
+        self._set_versions(new_context(ssl.PROTOCOL_TLS_SERVER))
+        self._require_stores()
+
+    def _require_stores(self) -> None:
+        if self.settings.key_store_location is None:
+            raise OperatorError(
+                what="TLS requires a key and a certificate, but none is configured",
+                where=f"{self.prefix}keyStore.location",
+                mend="set it to a PEM, PKCS12 or JKS file; `zkd tls init` creates these files",
+                code="missing_key",
+            )
+        if self._asked != ssl.CERT_NONE and self.settings.trust_store_location is None:
+            raise OperatorError(
+                what="clients must present a certificate, but no trusted CA is configured",
+                where=f"{self.prefix}trustStore.location",
+                mend="set it to the CA's certificate, or do not require certificates",
+                code="missing_key",
+            )
+
     def _make(self, protocol: int, kind: type[ssl.SSLContext] = ssl.SSLContext) -> ssl.SSLContext:
         context = new_context(protocol, kind)
         listening = protocol == ssl.PROTOCOL_TLS_SERVER
@@ -216,21 +237,15 @@ class Stores:
         identity = key_store(self.settings, self.prefix)
         if identity is not None:
             load_identity(context, identity)
-        elif listening:
-            raise OperatorError(
-                what="TLS requires a key and a certificate, but none is configured",
-                where=f"{self.prefix}keyStore.location",
-                mend="set it to a PEM, PKCS12 or JKS file; `zkd tls init` creates these files",
-                code="missing_key",
-            )
         if listening:
+            self._require_stores()
             context.num_tickets = int(self._tickets)
             context.verify_mode = self._asked
         else:
             checked = getattr(self.settings, "hostname_verification", True)
             context.check_hostname = bool(checked)
         if context.verify_mode != ssl.CERT_NONE:
-            self._load_trusted(context, listening=listening)
+            self._load_trusted(context)
         return context
 
     def _set_versions(self, context: ssl.SSLContext) -> None:
@@ -265,18 +280,11 @@ class Stores:
                 unknown = [name for name in old if name not in known]
                 self._log.warning("tls.unknown_ciphers", key=f"{self.prefix}*", names=unknown)
 
-    def _load_trusted(self, context: ssl.SSLContext, *, listening: bool) -> None:
+    def _load_trusted(self, context: ssl.SSLContext) -> None:
         trusted = trust_store(self.settings, self.prefix)
         if trusted is None:
-            if not listening:
-                context.load_default_certs()
-                return
-            raise OperatorError(
-                what="clients must present a certificate, but no trusted CA is configured",
-                where=f"{self.prefix}trustStore.location",
-                mend="set it to the CA's certificate, or do not require certificates",
-                code="missing_key",
-            )
+            context.load_default_certs()
+            return
         pem = read_trusted(trusted)
         with in_memory(pem) as path:
             try:

@@ -8,11 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership
 from zkd.base.system.files import make_durable
-from zkd.config import Config
+from zkd.config import Config, running
 from zkd.ops.archive.timeline import Timeline, timelines
 from zkd.ops.backup import status
 from zkd.ops.backup.destination import (
@@ -79,7 +78,7 @@ def job_of(
     The directory `to`, the `commands` (by their keys) and `settings` override that configuration.
     `is_named` is false for the default server. Raises OperatorError.
     """
-    configured = configuration.load(file, directories)
+    configured = running.load(file, directories)
     overrides = {**directories, **settings}
     if to is not None or commands["backup.put"] not in (None, "", configured.backup_put):
         overrides.setdefault("backup.name", "")
@@ -88,7 +87,7 @@ def job_of(
     elif any(commands.values()):
         overrides["backup.to"] = ""
     overrides |= {key: text for key, text in commands.items() if text}
-    config = configuration.load(file, overrides)
+    config = running.load(file, overrides)
     destination = destination_of(config)
     if is_configured(configured):
         own: str | None = state_of(configured).name

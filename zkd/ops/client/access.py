@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import network
+from zkd.config import load, running
 from zkd.config.holder import tls_port
 from zkd.ops.client.addresses import (
     ANY_HOST,
@@ -54,7 +55,8 @@ class Access:
 
     `given`: the connect string or CONFIG on the command line. `named`: the profile of --profile or
     ZKD_PROFILE. `warn` gets warnings about profiles and password files. `tls` replaces `ca`,
-    `cert` and the profile's TLS.
+    `cert` and the profile's TLS. `restarts`: the command restarts the server, so the CONFIG counts
+    as it is written.
     """
 
     timeout_s: float = 5.0
@@ -67,6 +69,7 @@ class Access:
     named: Profile | None = None
     warn: Warn = unheard
     tls: Tls | None = None
+    restarts: bool = False
 
     def within(self, timeout_s: float) -> Self:
         """Return a copy whose timeout is at most `timeout_s`. The copy shares the files that were
@@ -87,13 +90,11 @@ class Access:
 
     @cached_property
     def config(self) -> Config | None:
-        """The configuration, if `server` is a CONFIG."""
+        """The configuration in force, if `server` is a CONFIG."""
         path = config_in(self.server)
         if path is None:
             return None
-        from zkd import config as configuration
-
-        return configuration.load(path, {})
+        return load(path) if self.restarts else running.load(path, {})
 
     @cached_property
     def profile(self) -> Profile:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
-from zkd.config import Config, holder
+from zkd.config import Config, holder, running
 from zkd.ops.client import addresses
 from zkd.ops.client.access import Access
 from zkd.ops.client.profile import Profile
@@ -170,7 +170,7 @@ class Target(Access):
         file, directories = (
             self.source if self.is_named or "dataDir" not in settings else (None, {})
         )
-        return configuration.load(file, {**directories, **settings})
+        return running.load(file, {**directories, **settings})
 
     @property
     def source(self) -> tuple[Path | None, Mapping[str, str]]:
@@ -337,7 +337,7 @@ def _has_data_here() -> bool:
 def _is_among(path: Path, servers: str) -> bool:
     """Whether one of the addresses is a client port of this CONFIG on this machine."""
     try:
-        config = configuration.load(path, {})
+        config = running.load(path, {})
     except OperatorError:  # the command reports it
         return True
     ports = (config.listen_port, config.secure_listen_port)

@@ -13,8 +13,9 @@ from statistics import median
 from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
-from zkd.config import Config, Examination, Finding, Level, examine, memory
+from zkd.config import Config, Examination, Finding, Level, differences, examine, memory, running
 from zkd.config.advice import Measured, advise
+from zkd.config.risks import Risk, risks
 from zkd.config.servers import ServerLine
 from zkd.config.tls.contexts import Set, sets_of
 from zkd.ops.local.service_files import closed_files
@@ -53,6 +54,39 @@ def examine_here(
     if measured and config.distributed:
         findings += advise(config, _measure(config))
     return replace(examined, findings=tuple(findings), plugin_keys=plugins.keys)
+
+
+def running_findings(
+    file: Path, examined: Examination, overrides: Mapping[str, str]
+) -> Iterator[Finding]:
+    """Yield a note if the file's server is running with other settings."""
+    stated = running.settings_of(file, examined)
+    if examined.config and stated and (in_force := stated.in_force(overrides)):
+        reloadable, fixed = differences(examined.config, in_force)
+        if names := (*reloadable.keys, *fixed):
+            what = f"the running server has other values, which commands use: {', '.join(names)}"
+            mend = "it was started with further options, or has not read this version of the file"
+            yield Finding(Level.NOTE, names[0], what, str(file), mend, "running_differs")
+
+
+def risks_here(file: Path, examined: Examination, overrides: Mapping[str, str]) -> list[Risk]:
+    """Return the risks of a valid file, the worst first. If its server is running, they are the
+    risks that the server has now or will have after a restart."""
+    from zkd.config.tls.examine import share_a_ca  # cryptography is slow to import
+
+    written = examined.valid_config(file)
+    of_file = risks(written, share_a_ca)
+    if (stated := running.settings_of(file, examined)) is None:
+        return of_file
+    configs = stated.in_force(overrides, with_files=True), stated.after_restart(overrides)
+    found = dict.fromkeys(
+        risk for config in configs for risk in risks(config or written, share_a_ca)
+    )
+    origin = " (from the running server's settings)"
+    return [
+        risk if risk in of_file else replace(risk, what=risk.what + origin)
+        for risk in sorted(found, key=lambda risk: risk.grade, reverse=True)
+    ]
 
 
 def _measure(config: Config) -> Measured:

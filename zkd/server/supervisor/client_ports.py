@@ -15,6 +15,7 @@ from zkd.base.system.network import SocketAddress
 from zkd.config import Config
 from zkd.config.derived import listen_backlog
 
+KEYS = ("clientPort", "clientPortAddress", "secureClientPort", "secureClientPortAddress")
 PLACES: Final = ("listen_address", "listen_port", "secure_listen_address", "secure_listen_port")
 """The attributes of a configuration that say where clients are served."""
 

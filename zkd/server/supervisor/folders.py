@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.bus import places
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
-from zkd.config import holder
+from zkd.config import holder, running
 from zkd.config.runtime import default_runtime_dir, make_runtime_dir, other_places
 from zkd.config.runtime import record as write_record
 
@@ -40,6 +40,8 @@ class SocketFolder:
         self.path = config.runtime_dir
         self._next_check = 0.0
         self._is_recorded = False
+        self._stated: tuple[Mapping[str, str], bytes] = {}, b""
+        """The settings that were last stated, and their statement."""
         self._refusal = ""
         """The last logged reason why the directory could not be recreated."""
 
@@ -56,13 +58,16 @@ class SocketFolder:
             )  # fmt: skip
         with contextlib.suppress(OSError):
             places.remove_dead(self.path)
-        self._write_holder()
+        self.write_holder()
 
-    def _write_holder(self) -> None:
-        """Record in the socket directory which server uses it, in case dataDir is deleted."""
+    def write_holder(self) -> None:
+        """Record in the socket directory which server uses it, and with which settings."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
             holder.state_whereabouts(self.path, self._config)
+            if self._stated[0] is not self._config.raw:
+                self._stated = self._config.raw, running.statement(self._config)
+            holder.state_settings(self.path, self._stated[1])
 
     def _others(self) -> Iterator[Path]:
         data_dir = self._config.data_dir
@@ -90,7 +95,7 @@ class SocketFolder:
             return False
         self._next_check = now + CHECK_EVERY_S
         has_moved = self.keep()
-        self._write_holder()
+        self.write_holder()
         return has_moved
 
     def keep(self) -> bool:
@@ -126,7 +131,7 @@ class SocketFolder:
                 )
             return False
         self._refusal = ""
-        self._write_holder()
+        self.write_holder()
         self._log.warning(
             "runtime_dir.made_again", folder=str(self.path), before=str(before), reason=reason
         )
@@ -137,7 +142,7 @@ class SocketFolder:
     def record(self) -> None:
         """Record the directory's path in dataDir, for commands on this machine. Call this only
         after the server has locked its data."""
-        self._write_holder()
+        self.write_holder()
         if self.path != (left := self._config.data_dir / SOCKETS_NAME):
             _remove(left)  # of a server that was killed
         try:
@@ -159,7 +164,7 @@ def _remove(folder: Path) -> None:
     with contextlib.suppress(OSError):
         places.remove_dead(folder)
         if not holder.is_in_use(folder):
-            for name in (holder.STATEMENT, holder.WHEREABOUTS):
+            for name in (holder.STATEMENT, holder.WHEREABOUTS, holder.SETTINGS):
                 (folder / name).unlink(missing_ok=True)
             folder.rmdir()
 

@@ -36,6 +36,7 @@ from zkd.base.system.ownership import give_to_owner
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
+from zkd.config.reloading import take_texts
 from zkd.ops.local import data_folders
 from zkd.plugins import loader
 from zkd.server import stacks
@@ -101,7 +102,9 @@ class Supervisor:
         """The reason for a pending restart of front-ends, peer and storage; otherwise ""."""
         self._members_changed = False
         """Whether the peer has reported a new configuration of the ensemble."""
-        self._reloader = Reloader(config, read_again, self.workers, self.systemd, self.log)
+        self._reloader = Reloader(
+            config, read_again, self.workers, self.systemd, self.log, self.sockets.write_holder
+        )
         self._stacks = StackLogger(self.workers, self.log)
         self.announced = False
         self.next_launch = int(time.time() * 1000)
@@ -326,6 +329,9 @@ class Supervisor:
             self._restart_wanted = f"the ensemble has changed this server's line to {own_line(old)}"
         if client_ports.places(old) != client_ports.places(new):
             self._listen_elsewhere(new)
+        if client_ports.places(old) == client_ports.places(new):
+            take_texts(old, new, client_ports.KEYS)
+            self.sockets.write_holder()
 
     def _listen_elsewhere(self, new: configuration.Config) -> None:
         """Give the running front-ends the client ports of `new`; keep the old ports if binding

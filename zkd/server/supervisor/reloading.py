@@ -18,7 +18,15 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config, Finding, differences
-from zkd.config.reloading import OUTDATED, RELOADED, plugin_keys, take_plugin_keys, with_keys_of
+from zkd.config.reloading import (
+    OUTDATED,
+    RELOADABLE,
+    RELOADED,
+    plugin_keys,
+    take_plugin_keys,
+    take_texts,
+    with_keys_of,
+)
 from zkd.plugins import loader
 from zkd.server.supervisor.systemd import Systemd
 from zkd.server.supervisor.workers import Worker, send_to_all
@@ -39,6 +47,7 @@ class ReloadRound:
     ) -> None:
         """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large."""
         self.number = number
+        self.new = new
         self.changed, self._fixed = differences(old, new)
         self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
         self.offered = plugin_keys(new.raw)
@@ -108,7 +117,10 @@ class Reloader:
         workers: list[Worker],
         systemd: Systemd,
         log: logs.Log,
+        publish: Callable[[], None],
     ) -> None:
+        """`publish` makes new settings known to commands, before the reload is reported."""
+        self._publish = publish
         self._config = config
         self._read_again = read_again
         self._workers = workers
@@ -166,6 +178,8 @@ class Reloader:
             self._refuse(ended.refusal)
             return
         self._config.take(ended.changed.values)
+        take_texts(self._config, ended.new, RELOADABLE)
+        self._publish()
         send_to_all(
             self._workers, reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode()
         )
