@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -12,11 +14,12 @@ import click
 
 from zkd.base.escape import printable
 from zkd.base.system import rights
+from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.base.units import plural
-from zkd.cli import options, terminal
+from zkd.cli import options, streams, terminal
 from zkd.cli.progress import bar
 from zkd.config import Level
-from zkd.ops.client.target import SERVICE_CONFIG, Target
+from zkd.ops.client.target import Target
 from zkd.ops.migration import switch
 from zkd.ops.migration.plan import MigrationOrder, MigrationPlan, make_plan
 from zkd.ops.migration.record import MigrationStage, record_for
@@ -28,7 +31,7 @@ _STATES = {
     "blocked": "Nothing was changed.",
     "interrupted": "A migration is unfinished. Add --switch or --switch-back to finish it.",
     "migrated": "This server is migrated to zkd. --switch-back returns it to Apache ZooKeeper.",
-    "switched_back": "This server is on Apache ZooKeeper again.",
+    "switched_back": "The migration of this server is rolled back.",
 }
 """The values of `state` in the JSON output, with the last line of the text output."""
 
@@ -38,7 +41,7 @@ _STATES = {
 @click.option("--switch", "forward", is_flag=True, help="Stop Apache ZooKeeper, and start zkd.")
 @click.option("--switch-back", "back", is_flag=True, help="Stop zkd, and start Apache ZooKeeper.")
 @options.settings("Set a key of the new server; an empty VALUE removes it. May be repeated.")
-@options.output("The new server's configuration file.", default=str(SERVICE_CONFIG))
+@options.output("The new server's configuration file.", default=f"{SERVICE_CONFIGS}/zoo.cfg")
 @options.wait("Switch back if zkd makes no progress for this long.", default="60s")
 @options.yes("Switch back although the settings or the old installation have changed.")
 @options.server(options.ANSWER_S, argument=False)
@@ -63,7 +66,13 @@ def migrate(
 
     if forward and back:
         raise click.UsageError("specify either --switch or --switch-back, not both")
-    say = (lambda line: terminal.tell(printable(line))) if as_json else terminal.say
+    if forward or back:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # a lost terminal must not stop a switch
+
+    def say(line: str) -> None:
+        with suppress(OSError, streams.OutputLost):
+            (terminal.tell if as_json else terminal.say)(printable(line) if as_json else line)
+
     check, config = partial(dry_run.findings, with_plugins=True), output.absolute()
     record, plan = record_for(config, source), None
     with bar(as_json) as progress:

@@ -180,7 +180,7 @@ def type_page(host: Machine, *sections: str) -> None:
 def restart_without_apache(hosts: Hosts, access: str = ALL) -> None:
     removal = "dpkg --purge zookeeperd zookeeper; rm -rf /{opt,etc,var/lib}/zookeeper"
     everywhere(hosts.values(), f"{removal}; systemctl is-enabled zkd")
-    assert_error(attempt(hosts["zk1"], "zkd migrate --switch-back")[1], "not_found")
+    assert_error(attempt(hosts["zk1"], "zkd migrate --switch-back")[1], "confirmation_required")
     everywhere(hosts.values(), "systemctl restart zkd")
     assert kinds(hosts, access) == "ZZZ"
 
@@ -322,6 +322,29 @@ def test_a_switch_that_fails_or_would_stop_others_leaves_apache_zookeeper(hosts:
             assert_error(output, "switched_back")
             assert cause in output
             shell(host, remove)
+
+
+def test_a_standalone_server_never_continues_with_outdated_data(hosts: Hosts) -> None:
+    host, migrate = hosts["zk1"], "zkd migrate --output /srv/zkd/zoo.cfg"
+    shell(host, f"{TARBALL}echo clientPort=2181 >> zoo.cfg{START}")
+    with load(host, hosts="zk1:2181"):
+        shell(host, f"cp -a /opt/zookeeper/{{data,copy}}; sed -i.true s,/data$,/copy, {CONFIG}")
+        refused(host, "", "log_behind", "/opt/zookeeper/copy")
+        shell(host, f"mv {CONFIG}.true {CONFIG}; {migrate} --switch")
+
+        script = "runuser -u zookeeper -- /usr/share/zkd/bin/zkServer.sh --config /srv/zkd"
+        shell(host, f"cd /; {script} stop; ZOOPIDFILE=/tmp/elsewhere {script} start")
+        assert_error(attempt(host, f"{migrate} --switch-back")[1], "server_running")
+        shell(host, f"cd /; ZOOPIDFILE=/tmp/elsewhere {script} stop")
+
+        shell(host, "mount -t tmpfs -o ro tmpfs /var/lib/zkd-zoo")  # like an unmounted volume
+        assert attempt(host, f"{migrate} --switch-back")[0] == 2
+        shell(host, "test -f /opt/zookeeper/data/version-2; umount -l /var/lib/zkd-zoo")
+
+        shell(host, "rm /opt/zookeeper/lib/*")
+        assert_error(attempt(host, f"{migrate} --switch-back")[1], "not_serving")
+        assert attempt(host, f"{migrate} --switch")[0] == 0
+        assert kinds(hosts, "zk1:2181") == "Z"
 
 
 def test_all_members_at_once_lose_nothing(hosts: Hosts) -> None:

@@ -21,6 +21,8 @@ from zkd.ops.migration.old_server import OldServer
 
 _NOBODY: Final = ServiceUser(65534, 65534)
 """The stand-in for the service's user, before that user is created."""
+_UNFIT: Final = (*HIDDEN, Path("/dev"), Path("/run"))
+"""The volumes that a service cannot see, or from which systemd removes its files."""
 _OTHER_PLACE: Final = "choose other directories with --data and --log-dir"
 
 
@@ -56,14 +58,14 @@ def choose(old: OldServer, config: Path, data_dir: Path | None, log_dir: Path | 
 
     def on_volume_of(directory: Path) -> Path:
         mount = _mount_of(directory)
-        is_usual = mount in (_mount_of(usual), Path("/")) or any(map(mount.is_relative_to, HIDDEN))
+        is_usual = mount in (_mount_of(usual), Path("/")) or any(map(mount.is_relative_to, _UNFIT))
         return usual if is_usual else mount / f"zkd-{config.stem}"
 
     old_data, old_log = old.directories()
-    data_dir = (data_dir or on_volume_of(old_data)).resolve()
+    data_dir = data_dir or on_volume_of(old_data)
     if log_dir is None:
         log_dir = data_dir if _mount_of(old_log) == _mount_of(old_data) else on_volume_of(old_log)
-    return NewServer(config, data_dir, log_dir.resolve(), by_systemd, user)
+    return NewServer(config, data_dir, log_dir, by_systemd, user)
 
 
 def _mount_of(path: Path) -> Path:
@@ -74,7 +76,9 @@ def _mount_of(path: Path) -> Path:
 def findings(old: OldServer, new: NewServer, chosen: set[Path]) -> Iterator[Finding]:
     """Yield the problems of the new server's places. The operator has named those in `chosen`."""
     for directory in new.directories:
-        for outer in {path.resolve() for path in old.directories()} & set(directory.parents):
+        for outer in {path.resolve() for path in old.directories()} & set(
+            directory.resolve().parents
+        ):
             what = f"deleting Apache ZooKeeper's directory {outer} would delete zkd's data too"
             level, mend = Level.ERROR, f"{_OTHER_PLACE}, or specify this one to accept it"
             if directory in chosen:

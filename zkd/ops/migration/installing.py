@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import sysconfig
-import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -20,7 +20,7 @@ from zkd.ops.local import units
 from zkd.ops.local.first_directories import data_in, initialize, put_data_aside
 from zkd.ops.migration.old_server import PID_NAME
 from zkd.ops.migration.plan import MigrationPlan
-from zkd.ops.migration.record import MigrationRecord
+from zkd.ops.migration.record import MigrationRecord, new_stamp
 from zkd.ops.migration.services import ManagedServer, systemctl
 
 _ROLLBACK_KEYS: Final = (
@@ -59,16 +59,22 @@ def new_record(plan: MigrationPlan) -> MigrationRecord:
             output=str(new.data_dir / LOG_NAME), pid_file=str(new.data_dir / PID_NAME),
             open_files=old.service.open_files,
         )  # fmt: skip
+    previous = new.config.with_suffix(f".before-{new_stamp()}")
+    programs = [
+        shutil.which(word, path=old.service.environ.get("PATH")) for word in old.service.command[:1]
+    ]
+    needed = [old.config, *programs, old.service.enable_by, *plan.translation.originals.values()]
+    needed += [*filter(Path.exists, [old.directories()[0] / "myid"]), *old.jars()]
     return MigrationRecord(
         config=str(new.config),
-        stamp=time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()),
+        stamp=new_stamp(),
         old=old.service,
         new=service,
         old_dirs=[str(path.resolve()) for path in old.directories()],
         new_dirs=[str(new.data_dir), str(new.log_dir)],
-        old_files=[str(path) for path in (old.config, *old.jars()) if path],
+        old_files=[str(path) for path in needed if path and Path(path).is_absolute()],
         old_settings=rollback_settings(plan.old_texts),
-        had_config=new.config.exists(),
+        previous_config=str(previous) if new.config.exists() else "",
     )
 
 
@@ -83,8 +89,10 @@ def make_config_directory(record: MigrationRecord) -> None:
 def install(plan: MigrationPlan, record: MigrationRecord) -> None:
     """Write the files of a plan. Raises OperatorError and OSError."""
     new, user = plan.new, record.new.user
-    if record.had_config:
-        new.config.rename(_previous(record))
+    if new.by_systemd:
+        record.new.stop()  # after a reboot, an enabled unit would start an empty server
+    if record.previous_config:
+        new.config.rename(record.previous_config)
     if plan.translation.files:
         make_directory(new.files_dir)
         set_access(new.files_dir, 0o750, group=user.gid)
@@ -128,14 +136,9 @@ def uninstall(record: MigrationRecord) -> Iterator[Path]:
             run_step(f"systemctl disable --now {unit} || true")  # it may not be installed
     if any(data_in(data_dir)) or any(data_in(log_dir)):
         yield from put_data_aside(data_dir, log_dir)
-    is_ours = _previous(record).exists() or not record.had_config
-    if is_ours and config.exists():
+    has_previous = os.path.lexists(record.previous_config)
+    if config.exists() and (has_previous or not record.previous_config):
         yield config.replace(config.with_suffix(".switched-back"))
     failpoints.hit("migrate.step")
-    if _previous(record).exists():
-        _previous(record).rename(config)
-
-
-def _previous(record: MigrationRecord) -> Path:
-    """Return the name of the configuration that the migration has replaced."""
-    return Path(record.config).with_suffix(f".before-{record.stamp}")
+    if has_previous:
+        Path(record.previous_config).rename(config)

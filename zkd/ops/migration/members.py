@@ -15,7 +15,7 @@ from zkd.ops.client.server_status import ServerStatus, inquire, inquire_all
 from zkd.ops.client.tls import Tls
 from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.ensemble.survey import client_address, membership_at
-from zkd.ops.local.listeners import local_addresses
+from zkd.ops.local.listeners import local_addresses, users_at
 from zkd.zab.quorum import verifier_of
 
 _UNTESTED: Final = ("3.6.", "3.7.")
@@ -90,9 +90,13 @@ class MemberProbe:
         able = {member.id or 0 for member in members if member.mode in _IN_QUORUM}
         return bool(able) and verifier_of(self._config.membership).contains_quorum(able)
 
-    def others_carry_on(self) -> bool:
-        """Whether the other members have a leader and a quorum among themselves."""
-        members = self.others()
+    def is_port_used(self) -> bool:
+        """Whether any program listens at this server's client port."""
+        return bool(users_at(local_addresses(address_of(self.address)[0]), self._port))
+
+    def others_carry_on(self, zxid: int = 0) -> bool:
+        """Whether a quorum of the other members, including a leader, has applied `zxid`."""
+        members = [member for member in self.others() if (member.zxid or 0) >= zxid]
         return self.is_quorum(members) and any(member.mode == "leader" for member in members)
 
     def can_elect(self) -> bool:
@@ -123,7 +127,7 @@ class MemberProbe:
             what = f"Apache ZooKeeper does not serve: {own.status.error}"
             mend = "repair it; if it rejects its own certificate, specify --ca and --cert"
             yield Finding(Level.ERROR, "", what, self.address, mend, "not_serving")
-        elif not is_running and (own.status.serving or own.waits):
+        elif not is_running and self.is_port_used():
             what = "a server runs at this port, but its process was not found"
             mend = "run this as root, or stop that server"
             yield Finding(Level.ERROR, "", what, self.address, mend, "port_in_use")

@@ -7,7 +7,6 @@ So `version-2` is renamed, and a plain file takes its name, with which Apache Zo
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 from typing import Final
@@ -78,9 +77,3 @@ def let_in(record: MigrationRecord) -> None:
                 source.rename(current)
                 sync_folder(current.parent)
             shutil.rmtree(exported, ignore_errors=True)
-
-
-def missing(record: MigrationRecord) -> str | None:
-    """Return a deleted part of the old installation, if there is one."""
-    paths = (*record.old_dirs, *record.old_files)
-    return next((path for path in paths if not os.access(path, os.F_OK)), None)

@@ -37,8 +37,9 @@ _CONFIGS: Final = ("zoo.cfg", "conf/zoo.cfg", "config/zookeeper.properties")
 _SUPERVISORS: Final = ("supervisord", "supervise", "runsv", "s6-supervise", "supervise-daemo")
 """The process names of the supervisors that restart a server. Linux cuts a name at 15 bytes."""
 _OWN_UNIT: Final = re.compile("zookeeper|zkserver", re.IGNORECASE)
+_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
 _SHOW_OPTIONS: Final = """
-for file in environment zookeeper-env.sh java.env; do [ ! -f $file ] || . ./$file >&2; done
+for file; do . "$file" >&2; done
 printf '%s\\0' ${ZOO_DATADIR_AUTOCREATE_DISABLE:+-Dzookeeper.datadir.autocreate=false} \
     $JAVA_OPTS $SERVER_JVMFLAGS $JVMFLAGS
 """
@@ -136,9 +137,13 @@ def _uses(server: OldServer, named: Path) -> bool:
     return any(path.resolve().is_relative_to(named.resolve()) for path in paths)
 
 
+def _is_java(words: list[str]) -> bool:
+    return bool(words) and Path(words[0]).name == "java"
+
+
 def _running() -> Iterator[OldServer]:
     for pid, words in command_lines():
-        if words and Path(words[0]).name == "java":
+        if _is_java(words):
             try:
                 if server := _of_process(pid, words):
                     yield server
@@ -178,9 +183,9 @@ def _of_process(pid: int, words: list[str]) -> OldServer | None:
 def _inspect_start(server: OldServer) -> None:
     """Find a running server's unit or PID file, and whatever else would stop or restart with it."""
     assert server.pid is not None
-    if server.config is not None and server.config.stat().st_mtime > _started(server.pid):
+    if _is_edited(server, _started(server.pid)):
         what = "the file was changed after the server started, so it may not be in effect"
-        mend = "unless a reconfig changed the file, restart Apache ZooKeeper first"
+        mend = "check the plan's settings, or restart Apache ZooKeeper first"
         where = str(server.config)
         server.findings.append(Finding(Level.WARNING, "", what, where, mend, "changed_since_start"))
     for directory in server.directories():
@@ -202,6 +207,14 @@ def _inspect_start(server: OldServer) -> None:
         with suppress(OperatorError):  # there is no such file
             if server.read(path).strip() == b"%d" % server.pid:
                 server.service.pid_file = str(path)
+
+
+def _is_edited(server: OldServer, since: float) -> bool:
+    """Whether zoo.cfg has changed, other than together with a dynamic file by the server itself."""
+    if server.config is None or (changed := server.config.stat().st_mtime) <= since:
+        return False
+    dynamic_files = server.config.parent.glob(f"{server.config.name}.dynamic.*")
+    return all(abs(path.stat().st_mtime - changed) > 1 for path in dynamic_files)
 
 
 def _started(pid: int) -> float:
@@ -229,6 +242,14 @@ def _take_unit(server: OldServer, unit: dict[str, str]) -> None:
         if systemctl("is-enabled", name).split()[:1] in (["enabled"], ["generated"]):
             link = Path("/etc/systemd/system", name)  # `disable` removes a link to the unit's file
             server.service.enable_by = str(link.resolve()) if link.is_symlink() else name
+    groups = Path(f"/proc/{server.pid}/cgroup").read_text()
+    for pid, words in command_lines():
+        with suppress(OSError):  # the process has exited
+            is_other = pid != server.pid and _is_java(words)
+            if is_other and Path(f"/proc/{pid}/cgroup").read_text() == groups:
+                what = f"{name} also runs another Java program, as process {pid}"
+                mend = "give Apache ZooKeeper a unit of its own"
+                server.findings.append(Finding(Level.ERROR, "", what, "", mend, "other_service"))
     for other in " ".join(unit[key] for key in ("RequiredBy", "BoundBy", "ConsistsOf")).split():
         what = f"systemd would stop {other} together with {name}"
         mend = (
@@ -245,10 +266,12 @@ def _stopped(config: Path) -> OldServer:
     data = OldServer(reader, java, None).directories()[0] / "version-2"
     with os_errors_as("cannot be read", data, "specify the zoo.cfg of an Apache ZooKeeper server"):
         owner = data.stat()
-    if config.stat().st_uid not in (0, owner.st_uid, os.geteuid()):
-        what = "the file belongs neither to root nor to the owner of the server's data"
-        mend = "start the server, or check the file and change its owner"
-        raise OperatorError(what, str(config), mend, code="wrong_owner")
+    scripts = [config.with_name(name) for name in _SCRIPTS if config.with_name(name).is_file()]
+    for path in (config.parent, config, *scripts):
+        if path.stat().st_uid not in (0, owner.st_uid, os.geteuid()):
+            what = "this belongs neither to root nor to the owner of the server's data"
+            mend = "start the server, or check the content and change the owner"
+            raise OperatorError(what, str(path), mend, code="wrong_owner")
     service = ManagedServer(owner.st_uid, owner.st_gid, directory=reader.directory)
     with suppress(KeyError):  # the user has no name
         service.groups = os.getgrouplist(pwd.getpwuid(owner.st_uid).pw_name, owner.st_gid)
@@ -256,8 +279,9 @@ def _stopped(config: Path) -> OldServer:
     variables = {"ZOOCFGDIR": config.parent, "ZOOBINDIR": home / "bin", "ZOOKEEPER_PREFIX": home}
     environ = {name: str(path) for name, path in (variables | {"ZOOCFG": config}).items()}
     shown = subprocess.run(
-        ["bash", "-c", _SHOW_OPTIONS], stdin=subprocess.DEVNULL, capture_output=True, check=False,
-        cwd=config.parent, env=environ | {"PATH": os.defpath}, **service.credentials(),
+        ["bash", "-c", _SHOW_OPTIONS, "bash", *scripts], stdin=subprocess.DEVNULL,
+        capture_output=True, check=False, cwd=config.parent, env=environ | {"PATH": os.defpath},
+        **service.credentials(),
     )  # fmt: skip
     server = OldServer(service, java, None)
     words = [*os.fsdecode(shown.stdout).replace("\r", "").split("\0"), *arguments]

@@ -5,6 +5,7 @@ The checks of `zkd config check` run on a draft of the new files in a temporary 
 
 from __future__ import annotations
 
+import os
 import pwd
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -77,10 +78,11 @@ def make_plan(order: MigrationOrder) -> MigrationPlan:
         path or (Path(texts[key]) if texts.get(key) else None)
         for key, path in (("dataDir", order.target.data), ("dataLogDir", order.target.log_dir))
     ]
+    chosen = [path and Path(os.path.normpath(path.absolute())) for path in chosen]
     new = destination.choose(old, order.config, *chosen)
     plan = _translate(old, new, new.files_dir, order.overrides)
     findings = [*old.findings, *plan.translation.findings]
-    findings += destination.findings(old, new, {path.resolve() for path in chosen if path})
+    findings += destination.findings(old, new, set(filter(None, chosen)))
     with tempfile.TemporaryDirectory(prefix="zkd-") as name:
         draft = _translate(old, new, Path(name, "files"), order.overrides).translation
         for finding in _examine(plan, order, draft, Path(name)):
@@ -165,11 +167,14 @@ def _examine(
             units.plan(new.config, None, root)
         return ()
 
-    old_data = plan.old.directories()
+    def of_tree() -> Iterable[Finding]:
+        served = (MemberProbe(config, order.target).own().zxid or 0) if plan.imports else None
+        return tree.findings(plan.old.directories(), new, config, order.progress, served)
+
     for check in (
         of_units,
         lambda: order.dry_run(config),
-        lambda: tree.findings(old_data, new, config, order.progress, imports=plan.imports),
+        of_tree,
         lambda: MemberProbe(config, order.target).findings(is_running=plan.old.pid is not None),
     ):
         try:

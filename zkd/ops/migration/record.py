@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
@@ -41,22 +42,23 @@ class MigrationStage(StrEnum):
 class MigrationRecord:
     """A migration. `old_dirs` and `new_dirs` each have dataDir and dataLogDir.
 
-    `stamp` is the time in the names of the files that are kept. `old_files` must exist for Apache
-    ZooKeeper to start. `old_settings` are its values of the keys that matter to a rollback.
-    `imported_zxid` is 0 without an import.
+    `old_files` must exist for Apache ZooKeeper to start. `old_settings` are its values of the keys
+    that matter to a rollback. `previous_config` is the new name of a replaced configuration.
+    `stamp` is the time in the new name of `version-2`. While zkd's log ends at `unchanged_zxid`,
+    zkd has no write that the old files lack.
     """
 
     config: str
-    stamp: str
     old: ManagedServer
     new: ManagedServer
     old_dirs: list[str]
     new_dirs: list[str]
     old_files: list[str]
     old_settings: dict[str, str]
-    had_config: bool
+    previous_config: str
+    stamp: str
     stage: MigrationStage = MigrationStage.INSTALLING
-    imported_zxid: int = 0
+    unchanged_zxid: int | None = 0
     is_exported: bool = False
 
     def enter(self, stage: MigrationStage) -> None:
@@ -72,6 +74,11 @@ class MigrationRecord:
         failpoints.hit("migrate.step")
         _path(Path(self.config)).unlink(missing_ok=True)
         sync_folder(Path(self.config).parent)
+
+
+def new_stamp() -> str:
+    """Return the present time, for the name of a file that is kept."""
+    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
 
 
 def _path(config: Path) -> Path:

@@ -66,7 +66,7 @@ class ManagedServer:
 
     def is_running(self) -> bool:
         """Whether the server runs or is starting. A unit that awaits its restart does not run."""
-        if self.unit and not self.command:
+        if self.unit:
             state = unit_properties(self.unit)
             return bool(state["Job"]) or state["SubState"] not in ("dead", "failed", "auto-restart")
         return bool(self._pids())
@@ -76,7 +76,9 @@ class ManagedServer:
         if self.enable_by:
             systemctl("enable", self.enable_by)
         if self.unit:
-            systemctl("start", "--no-block", self.unit)
+            # An init script's unit stays active after its server has exited.
+            is_over = unit_properties(self.unit)["SubState"] == "exited"
+            systemctl("restart" if is_over else "start", "--no-block", self.unit)
         elif self.command and not self._pids():
             hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
             with suppress(ValueError):  # only a privileged process may raise the hard limit

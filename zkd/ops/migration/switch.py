@@ -21,7 +21,7 @@ from zkd.ops.local.processes import ask
 from zkd.ops.migration import installing, old_data
 from zkd.ops.migration.members import MemberProbe, is_alone, runs_zkd
 from zkd.ops.migration.plan import MigrationOrder, MigrationPlan
-from zkd.ops.migration.record import MigrationRecord, MigrationStage, locked, read_record
+from zkd.ops.migration.record import MigrationRecord, MigrationStage, locked, new_stamp, read_record
 from zkd.ops.migration.services import POLL_S, wait_until
 from zkd.ops.migration.switch_back import ELECTION_S, go_back, last_zxid
 from zkd.storage.files import TREES
@@ -50,7 +50,16 @@ def resume(order: MigrationOrder) -> bool:
             _run(order, record, None)
         elif record.stage is not MigrationStage.MIGRATED:
             order.say("undoing an interrupted run")
-            go_back(order, record)
+            try:
+                go_back(order, record)
+            except OperatorError as error:
+                if record.stage is not MigrationStage.RESTARTING:
+                    raise
+                old_data.let_in(record)
+                order.say(f"returning to zkd: {error.what}")
+                record.stamp, record.is_exported = new_stamp(), False
+                record.enter(MigrationStage.STOPPING)
+                _run(order, record, None)
         return record.stage is MigrationStage.MIGRATED
 
 
@@ -83,12 +92,13 @@ def _run(order: MigrationOrder, record: MigrationRecord, plan: MigrationPlan | N
         cause = error if isinstance(error, OperatorError) else _of_system(error)
         order.say(f"switching back: {' '.join(cause.lines())}")
         go_back(order, record)
-        what = f"the server is on Apache ZooKeeper again, because {' '.join(cause.lines())}"
+        what = f"the switch was undone, because {' '.join(cause.lines())}"
         raise OperatorError(what, cause.where, cause.mend, code="switched_back") from None
     try:
         installing.enable_timers(record)
     except OperatorError as error:  # the operator may have masked a timer
         order.say(f"warning: {error}")
+    record.unchanged_zxid = None  # a lost log must not look like an unused one
     record.enter(MigrationStage.MIGRATED)
 
 
@@ -110,10 +120,15 @@ def _install(order: MigrationOrder, record: MigrationRecord, plan: MigrationPlan
 def _stop_apache(
     order: MigrationOrder, record: MigrationRecord, config: Config, members: MemberProbe
 ) -> None:
-    if record.old.is_running():
+    if members.own().mode in ("leader", "follower"):
         members.require_quorum()
     record.old.stop()
     failpoints.hit("migrate.step")
+    if not wait_until(lambda: not members.is_port_used(), 5):
+        what = "the client port is still in use"
+        raise OperatorError(
+            what, members.address, "stop what restarts the server", code="port_in_use"
+        )
     old_data.lock_out(record)
     order.say(f"stopped Apache ZooKeeper; its data is in {old_data.kept(record)[0]}")
     if is_alone(config):
@@ -124,7 +139,7 @@ def _stop_apache(
         imported = import_folders(source, config, options, order.progress)
         if imported.refusal is not None:
             raise imported.refusal
-        record.imported_zxid = last_zxid(config.data_log_dir)
+        record.unchanged_zxid = last_zxid(config.data_log_dir)
         counts = f"{plural(imported.nodes, 'znode')} and {plural(imported.sessions, 'session')}"
         order.say(f"imported {counts}; all match the source")
         for warning in imported.source.warnings:
@@ -187,11 +202,14 @@ def _compare_trees(config: Config, members: MemberProbe) -> str:
     def statistics() -> Reply:
         return ask(config, ("peer",), Statistics())["peer"]
 
-    before = statistics()
-    with suppress(OperatorError), session(members.address, members.access):
-        pass  # a server that requires a login has logged the session before it refuses
-    after = statistics()
-    if after.get("tree_mismatches") or any(config.data_dir.glob("diverged.json")):
+    try:
+        before = statistics()
+        with suppress(OperatorError), session(members.address, members.access):
+            pass  # a server that requires a login has logged the session before it refuses
+        after = statistics()
+    except OperatorError as error:
+        return f"warning: the tree was not compared: {error.what}"
+    if after.get("tree_mismatches") or (config.data_dir / "diverged.json").exists():
         what = "zkd's tree differs from the leader's"
         mend = "compare the other members with zkd doctor digest"
         raise OperatorError(what, members.address, mend, code="digest_mismatch")

@@ -2,27 +2,32 @@
 
 from __future__ import annotations
 
+import os
+import time
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+import apsw
+
 from zkd import config as configuration
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
-from zkd.config import Config
+from zkd.config import Config, running
 from zkd.ops.migration import installing, old_data
-from zkd.ops.migration.members import MemberProbe, is_alone
+from zkd.ops.migration.members import MemberProbe, is_alone, runs_zkd
 from zkd.ops.migration.plan import MigrationOrder
 from zkd.ops.migration.record import MigrationRecord, MigrationStage, locked, read_record
-from zkd.ops.migration.services import unit_properties, wait_until
+from zkd.ops.migration.services import POLL_S, systemctl, unit_properties, wait_until
 from zkd.storage.database import leaving_no_trace
-from zkd.storage.files import find_log
+from zkd.storage.files import find_log, is_locked
 from zkd.storage.txnlog.log import LogReader
 
 ELECTION_S: Final = 30.0
 """How long the other members may take to elect a leader after this member has stopped."""
 RESTART_S: Final = 120.0
 """The least time that Apache ZooKeeper gets to load its data and to serve."""
+_GONE_SHOWN: Final = 5
 
 
 def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
@@ -37,33 +42,40 @@ def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
         if (record := read_record(order.config)) is None:
             return
         if record.stage in (MigrationStage.STARTING, MigrationStage.MIGRATED):
-            config = configuration.load(order.config)
-            if not is_confirmed:
-                _require_unchanged(record, config)
+            config = running.load(order.config, {})
+            if changes := _changes(record, config):
+                if not is_confirmed:
+                    what = f"Apache ZooKeeper may be unable to take over: {'; '.join(changes)}"
+                    mend = "bring its installation up to date (docs/migration.md), then add --yes"
+                    raise OperatorError(what, record.config, mend, code="confirmation_required")
+                _update_java_options(record, config)
             members = MemberProbe(config, order.target)
             if members.own().mode in ("leader", "follower"):
                 members.require_quorum("; to accept the outage, stop zkd and repeat the command")
         go_back(order, record)
 
 
-def _require_unchanged(record: MigrationRecord, config: Config) -> None:
-    """Raise OperatorError if the old installation is gone, or does not fit zkd's data."""
-    unit, gone = record.old.unit, old_data.missing(record)
-    is_linked = record.old.enable_by.startswith("/")
-    if unit and not is_linked and unit_properties(unit)["LoadState"] != "loaded":
-        gone = unit
-    if gone:
-        mend = "restore it; if Apache ZooKeeper starts without it, add --yes"
-        raise OperatorError("a part of the old installation is gone", gone, mend, code="not_found")
+def _changes(record: MigrationRecord, config: Config) -> list[str]:
+    """Return the deleted parts of the old installation, and the settings that differ from zkd's."""
+    gone = [path for path in (*record.old_dirs, *record.old_files) if not os.access(path, os.F_OK)]
+    is_installed = record.old.unit and record.old.enable_by not in record.old_files
+    if is_installed and unit_properties(record.old.unit)["LoadState"] != "loaded":
+        gone.insert(0, record.old.unit)
     lines = {f"server.{sid}": str(line) for sid, line in config.servers.items()}
     present = installing.rollback_settings({**config.raw, **lines})
-    if names := sorted(dict(present.items() ^ record.old_settings.items())):
-        raise OperatorError(
-            f"these settings differ from Apache ZooKeeper's: {', '.join(names)}",
-            record.config,
-            "give Apache ZooKeeper the same settings (docs/migration.md), then add --yes",
-            code="confirmation_required",
-        )
+    names = sorted(dict(present.items() ^ record.old_settings.items()))
+    changes = [f"{path} is gone" for path in dict.fromkeys(gone)][:_GONE_SHOWN]
+    return changes + [f"zkd has another value of {name}" for name in names]
+
+
+def _update_java_options(record: MigrationRecord, config: Config) -> None:
+    """Add zkd's limits to the recorded command, which does not read java.env again."""
+    options = [
+        record.old.environ.get("_JAVA_OPTIONS", ""),
+        f"-Djute.maxbuffer={config.jute_maxbuffer}",
+        "-Dzookeeper.extendedTypesEnabled=true" * config.extended_types_enabled,
+    ]
+    record.old.environ["_JAVA_OPTIONS"] = " ".join(filter(None, options))
 
 
 def go_back(order: MigrationOrder, record: MigrationRecord) -> None:
@@ -75,16 +87,13 @@ def go_back(order: MigrationOrder, record: MigrationRecord) -> None:
     if record.stage is MigrationStage.RETURNING:
         _stop_zkd(order, record)
         record.enter(MigrationStage.RESTARTING)
-    failure = None
     if record.stage is MigrationStage.RESTARTING:
         old_data.let_in(record)
-        failure = _start_apache(order, record)
+        _start_apache(order, record)
         record.enter(MigrationStage.INSTALLING)  # only the installed files remain
     for path in installing.uninstall(record):
         order.say(f"kept zkd's files as {path}")
     record.remove()
-    if failure is not None:
-        raise failure
 
 
 def _stop_zkd(order: MigrationOrder, record: MigrationRecord) -> None:
@@ -92,6 +101,10 @@ def _stop_zkd(order: MigrationOrder, record: MigrationRecord) -> None:
     fails, zkd has the only current data, and is started again."""
     config = configuration.load(order.config)
     record.new.stop()
+    if not wait_until(lambda: not is_locked(config.data_dir), 5):
+        what = "zkd still runs, because something else than this command has started it"
+        mend = "stop zkd, and repeat the command"
+        raise OperatorError(what, str(config.data_dir), mend, code="server_running")
     order.say("stopped zkd")
     failpoints.hit("migrate.step")
     try:
@@ -110,45 +123,45 @@ def _old_data_suffices(order: MigrationOrder, record: MigrationRecord, config: C
     """Whether Apache ZooKeeper can start on its old files without the loss of a write."""
     if not all(path.is_dir() for path in old_data.kept(record)):
         return False
-    if not is_alone(config):
-        members = MemberProbe(config, order.target)
-        if wait_until(members.others_carry_on, ELECTION_S):
-            return True
-    return last_zxid(config.data_log_dir) <= record.imported_zxid
+    last = last_zxid(config.data_log_dir)
+    if last == record.unchanged_zxid:
+        return True
+    members = MemberProbe(config, order.target)
+    return not is_alone(config) and wait_until(lambda: members.others_carry_on(last), ELECTION_S)
 
 
 def last_zxid(log_dir: Path) -> int:
-    """Return the last zxid of a stopped zkd server, or 0 if it has no log."""
+    """Return the last zxid of a stopped zkd server: 0 without a log, and -1 with a damaged one."""
     if not find_log(log_dir).exists():
         return 0
-    with leaving_no_trace(), closing(LogReader(find_log(log_dir))) as log:
-        return log.last()
+    try:
+        with leaving_no_trace(), closing(LogReader(find_log(log_dir))) as log:
+            return log.last()
+    except (OperatorError, apsw.Error):
+        return -1
 
 
-def _start_apache(order: MigrationOrder, record: MigrationRecord) -> OperatorError | None:
-    """Start Apache ZooKeeper, and return the error if it does not serve in time."""
+def _start_apache(order: MigrationOrder, record: MigrationRecord) -> None:
+    """Start Apache ZooKeeper. Raises OperatorError if it does not serve in time."""
     if not record.old.command:
-        order.say(
-            "Apache ZooKeeper has its data again; it was stopped before, so start it yourself"
-        )
-        return None
-    record.old.start()
-    failpoints.hit("migrate.step")
-    order.say("started Apache ZooKeeper")
+        order.say("warning: Apache ZooKeeper was stopped before the migration; start it yourself")
+        return
     config = configuration.load(order.config)
     members = MemberProbe(config, order.target)
-
-    def is_back() -> bool:
-        own = members.own()
-        if own.status.usable:
-            order.say(f"Apache ZooKeeper serves as {own.mode}")
-        elif own.waits and not is_alone(config) and not members.can_elect():
+    if not members.is_port_used():
+        record.old.start()
+    elif record.old.enable_by:
+        systemctl("enable", record.old.enable_by)
+    failpoints.hit("migrate.step")
+    order.say("started Apache ZooKeeper")
+    end = time.monotonic() + max(order.wait_s, RESTART_S)
+    while not (own := members.own()).status.usable or runs_zkd(own):
+        if own.waits and not is_alone(config) and not members.can_elect():
             order.say("Apache ZooKeeper waits for the other members")
-        else:
-            return False
-        return True
-
-    if wait_until(is_back, max(order.wait_s, RESTART_S)):
-        return None
-    what = f"Apache ZooKeeper has its data, but does not serve yet: {members.own().status.error}"
-    return OperatorError(what, members.address, "see its log", code="not_serving")
+            return
+        if time.monotonic() > end or not (own.waits or wait_until(record.old.is_running, 5)):
+            what = f"Apache ZooKeeper does not serve: {own.status.error or 'zkd has its port'}"
+            mend = "see its log, and repeat the command; --switch returns to zkd instead"
+            raise OperatorError(what, members.address, mend, code="not_serving")
+        time.sleep(POLL_S)
+    order.say(f"Apache ZooKeeper serves as {own.mode}")

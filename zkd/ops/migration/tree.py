@@ -21,7 +21,7 @@ from zkd.base.units import duration, size
 from zkd.config import Config, Finding, Level
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.model import ApacheModel
-from zkd.ops.apache.source import apply_log, load_snapshot
+from zkd.ops.apache.source import COUNTER, apply_log, load_snapshot
 from zkd.ops.client.subtree.usage import LISTING_BYTES, NAME_BYTES
 from zkd.ops.migration.destination import NewServer
 from zkd.storage.repair.check import Progress
@@ -38,10 +38,11 @@ _SCHEMES: Final = frozenset(("world", "auth", "digest", "ip", "sasl", "x509", "e
 
 
 def findings(
-    old: tuple[Path, Path], new: NewServer, config: Config, progress: Progress, *, imports: bool
+    old: tuple[Path, Path], new: NewServer, config: Config, progress: Progress, served: int | None
 ) -> Iterator[Finding]:
-    """Yield the problems of the tree in the directories `old`. `imports` means that the switch
-    will import these files. Raises OperatorError and OSError."""
+    """Yield the problems of the tree in the directories `old`. If the switch will import these
+    files, `served` is a zxid that they must contain. Raises OperatorError and OSError."""
+    imports = served is not None
     folders, began = ApacheFolders.find(*old), time.monotonic()
     with (
         tempfile.TemporaryDirectory(prefix="zkd-", dir=os.environ.get("TMPDIR", "/var/tmp")) as tmp,
@@ -62,6 +63,10 @@ def findings(
         yield from _acls(model, config)
         tree_bytes = int(model.total_bytes() * _OVERHEAD) + model.node_count() * _ZNODE_BYTES
     yield from _space(new, tree_bytes * (_IMPORT_FACTOR if imports else 1))
+    if served and served & COUNTER and state.zxid < served:
+        what = f"these files end at 0x{state.zxid:x}, but the server is at 0x{served:x}"
+        mend = "make zoo.cfg name the directories that the running server uses"
+        yield Finding(Level.ERROR, "dataDir", what, str(old[1]), mend, "log_behind")
     if state.digest_equal is False and config.digest_enabled:
         what = "the tree does not match the digest that Apache ZooKeeper recorded"
         mend = (

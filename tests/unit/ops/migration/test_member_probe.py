@@ -17,8 +17,9 @@ def probe(tmp_path, monkeypatch):
 
     def make(suffixes, modes, given=None):
         def answer(address):
-            mode = modes.get(int(address.rpartition(":")[2]))
-            return ServerStatus(address, serving=bool(mode), facts={"mode": mode})
+            port = address.rpartition(":")[2]
+            mode = modes.get(int(port))
+            return ServerStatus(address, serving=bool(mode), facts={"mode": mode, "zxid": port})
 
         monkeypatch.setattr(members, "inquire_all", lambda asked, *_: list(map(answer, asked)))
         (tmp_path / "myid").write_text("1")
@@ -52,3 +53,8 @@ def test_an_empty_member_starts_only_beside_a_leader(probe, mode) -> None:
     ensemble = probe(["", ""], {2: mode, 3: "follower"}, "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
     assert len(ensemble.require_quorum()) == 2
     assert ensemble.others_carry_on() == (mode == "leader")
+
+
+def test_old_data_suffices_only_if_a_quorum_of_others_has_the_last_write(probe) -> None:
+    ensemble = probe([";2", ";3"], {2: "follower", 3: "leader"})  # a member's zxid is its port
+    assert (ensemble.others_carry_on(2), ensemble.others_carry_on(3)) == (True, False)
