@@ -10,4 +10,7 @@ if sys.version_info < (3, 11):  # noqa: UP036  run from a checkout, not installe
 from zkd.cli import main
 
 if __name__ == "__main__":
-    sys.exit(main())
+    status = main()
+    # If Ctrl-C has interrupted the last `exec`, CPython exits by SIGINT although it was handled.
+    exec("")
+    sys.exit(status)

@@ -137,6 +137,12 @@ def test_silent_work_shows_on_a_terminal_until_ctrl_c(config: Path) -> None:
     assert shown.rpartition(b"\r\x1b[K")[2].strip(b"^C\r\n").startswith(b"zkd: interrupted")
 
 
+def test_ctrl_c_while_a_dataclass_is_defined_is_status_130(tmp_path: Path) -> None:
+    """`dataclass` runs text by `exec`. This click is found first, and is interrupted there."""
+    (tmp_path / "click.py").write_text("exec('raise KeyboardInterrupt')")
+    assert subprocess.run([*COMMAND, "version"], cwd=tmp_path).returncode == 130
+
+
 # -- output that cannot be written -----------------------------------------------------------------
 
 
