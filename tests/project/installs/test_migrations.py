@@ -338,7 +338,7 @@ def test_a_standalone_server_never_continues_with_outdated_data(hosts: Hosts) ->
         shell(host, f"cd /; ZOOPIDFILE=/tmp/elsewhere {script} stop")
 
         shell(host, "mount -t tmpfs -o ro tmpfs /var/lib/zkd-zoo")  # like an unmounted volume
-        assert attempt(host, f"{migrate} --switch-back")[0] == 2
+        assert_error(attempt(host, f"{migrate} --switch-back")[1], "log_missing")
         shell(host, "test -f /opt/zookeeper/data/version-2; umount -l /var/lib/zkd-zoo")
 
         shell(host, "rm /opt/zookeeper/lib/*")

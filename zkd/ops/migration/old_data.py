@@ -19,6 +19,7 @@ from zkd.ops.apache import exporting
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.migration.record import MigrationRecord
 from zkd.storage.apache.log_file import FOLDER
+from zkd.storage.files import find_log
 from zkd.storage.repair.check import Progress
 
 _EXPORT: Final = "from-zkd"
@@ -52,6 +53,9 @@ def lock_out(record: MigrationRecord) -> None:
 
 def export(record: MigrationRecord, config: Config, progress: Progress) -> None:
     """Export zkd's data to a subdirectory of the old directories. Raises OperatorError."""
+    if not find_log(config.data_log_dir).exists():
+        what, mend = "zkd's transaction log is missing", "mount its volume, or restore a backup"
+        raise OperatorError(what, str(config.data_log_dir), mend, code="log_missing")
     with record.old.as_user():
         for directory in _directories(record):
             shutil.rmtree(directory / _EXPORT, ignore_errors=True)  # of a run that was killed
