@@ -61,6 +61,8 @@ def test_a_configuration_elsewhere_gets_a_drop_in(
             "ExecStart=",
             f"ExecStart=/opt/zkd/bin/zkd {command} /srv/zk/east.cfg",
             "ReadWritePaths=/srv/zk/data",
+            "[Unit]",
+            "RequiresMountsFor=/srv/zk/data",
         ]
 
 

@@ -32,6 +32,7 @@ _OTHERS = {
     "zkd.sysusers": Path("/etc/sysusers.d/zkd.conf"),
     "zkd.tmpfiles": Path("/etc/tmpfiles.d/zkd.conf"),
 }
+_SIGNATURE = "Written by zkd install-service."
 HIDDEN = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 """The directories that a hardened unit cannot see (ProtectHome=, PrivateTmp=)."""
 
@@ -60,7 +61,7 @@ class SystemdService:
         return f"zkd-snapshot@{self.config.stem}"
 
     def files(self) -> Iterator[tuple[Path, str]]:
-        """Yield the path and the text of each file."""
+        """Yield the path and the text of each file. A drop-in that is not needed has no text."""
         for source in () if self.is_packaged else sorted(shipped("systemd").iterdir()):
             target = _OTHERS.get(source.name, _UNITS / source.name)
             yield target, source.read_text().replace(SHIPPED_PROGRAM, str(self.program))
@@ -73,8 +74,8 @@ class SystemdService:
             (f"zkd-backup-follow@{self.config.stem}", "backup --follow", destination),
             (f"zkd-backup-verify@{self.config.stem}", "backup verify", []),
         ):
-            if text := self._drop_in(command, writable):
-                yield _UNITS / f"{unit}.service.d" / "configuration.conf", text
+            text = self._drop_in(command, writable)
+            yield _UNITS / f"{unit}.service.d" / "configuration.conf", text
 
     def write(self, root: Path) -> list[str]:
         """Write the files below `root`, and return their paths. Raises OperatorError."""
@@ -82,6 +83,10 @@ class SystemdService:
         for path, text in self.files():
             file = _below(root, path)
             with os_errors_as("cannot be written", file, "run this as root, or use --root"):
+                if not text:
+                    if file.is_file() and _SIGNATURE in file.read_text():
+                        file.unlink()  # it names the directories of an earlier configuration
+                    continue
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_text(text)
                 make_durable(file)
@@ -93,7 +98,9 @@ class SystemdService:
         if self.config.parent != SERVICE_CONFIGS:
             lines += ["ExecStart=", f"ExecStart={self.program} {command} {self.config}"]
         lines += [f"ReadWritePaths={folder}" for folder in (*self.data, *writable)]
-        head = f"# Settings required by {self.config}. Written by zkd install-service."
+        head = f"# Settings required by {self.config}. {_SIGNATURE}"
+        if self.data:
+            lines += ["[Unit]", *(f"RequiresMountsFor={folder}" for folder in self.data)]
         return "\n".join([head, "[Service]", *lines, ""]) if lines else ""
 
     def next_steps(self) -> list[str]:
