@@ -56,9 +56,9 @@ def migrate(
     Without --switch or --switch-back, the command only prints the plan. Run it as root, on one
     member at a time. After an interruption, repeat it.
 
-    OLD is the old server's zoo.cfg or directory. It is needed only if that server is stopped, or
-    if several are running. --data and --log-dir choose zkd's directories. --server lists the client
-    addresses of all members, if the server lines do not lead to them.
+    OLD is the old server's zoo.cfg or installation directory. It is needed only if that server is
+    stopped, or if several are running. --data and --log-dir choose zkd's directories. --server
+    lists the client addresses of all members, if the server lines do not lead to them.
 
     Exit status: 1 if there are obstacles or an unfinished migration, 2 if a switch has failed.
     """
@@ -75,7 +75,9 @@ def migrate(
 
     check, config = partial(dry_run.findings, with_plugins=True), output.absolute()
     record, plan = record_for(config, source), None
-    with bar(as_json) as progress:
+    if record and record.stage is MigrationStage.MIGRATED and not back:
+        options.warn_of([] if record.is_zkd_running() else ["warning: zkd is not running"])
+    with bar(as_json, keeps_finished=False) as progress:
         order = MigrationOrder(source, config, settings, target, wait, check, say, progress)
         if back:
             switch_back(order, is_confirmed=yes)

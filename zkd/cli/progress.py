@@ -14,10 +14,11 @@ from zkd.base.escape import printable
 
 
 @contextlib.contextmanager
-def bar(quiet: bool) -> Iterator[Callable[[str, int, int], None]]:
+def bar(quiet: bool, *, keeps_finished: bool = True) -> Iterator[Callable[[str, int, int], None]]:
     """Progress (what, done, total) as bars on a terminal's standard error, else nowhere.
 
     A total of 0 means that it is not known. An interrupt gets the last numbers as a note.
+    Without `keeps_finished`, a finished step disappears from both.
     """
     console = Console(stderr=True)
     is_shown = console.is_terminal and not quiet
@@ -27,11 +28,11 @@ def bar(quiet: bool) -> Iterator[Callable[[str, int, int], None]]:
 
     def tell(what: str, done: int, total: int) -> None:
         nonlocal last
-        last = what, done, total
+        last = (what, done, total) if keeps_finished or done != total else None
         if is_shown:
             if what not in tasks:
                 tasks[what] = shown.add_task(escape(printable(what)), total=None)
-            shown.update(tasks[what], completed=done, total=total or None)
+            shown.update(tasks[what], completed=done, total=total or None, visible=bool(last))
 
     try:
         with shown if is_shown else contextlib.nullcontext():

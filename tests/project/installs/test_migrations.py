@@ -319,7 +319,7 @@ def test_a_switch_that_fails_or_would_stop_others_leaves_apache_zookeeper(hosts:
             print(f"back after {time.monotonic() - began:.0f} s")
             assert (status, kinds(hosts)) == (2, "AAA")
             assert time.monotonic() - began < 120
-            assert_error(output, "switched_back")
+            assert_error(output, "switch_failed")
             assert cause in output
             shell(host, remove)
 
@@ -347,6 +347,21 @@ def test_a_standalone_server_never_continues_with_outdated_data(hosts: Hosts) ->
         assert kinds(hosts, "zk1:2181") == "Z"
 
 
+def test_a_service_waits_for_the_volume_of_its_data(hosts: Hosts) -> None:
+    host = hosts["zk1"]
+    shell(
+        host, "mkdir /srv/disk /srv/v; echo /srv/disk /srv/v none bind > /etc/fstab; mount /srv/v"
+    )
+    shell(host, f"{TARBALL}echo clientPort=2181 >> zoo.cfg{START}")
+    assert kinds(hosts, "zk1:2181") == "A"
+    shell(host, "zkd migrate --switch --data /srv/v/zkd; systemctl stop zkd; umount /srv/v")
+    shell(host, "systemctl start zkd; mountpoint /srv/v; systemctl stop zkd")
+    shell(host, "mv /srv/v/zkd /srv/v/away; ! systemctl start zkd")
+    shell(host, "mv /srv/v/away /srv/v/zkd")
+    assert kinds(hosts, "zk1:2181") == "Z"
+    shell(host, "zkd migrate --switch-back; rm -r /srv/v/zkd; zkd migrate --switch")
+
+
 def test_all_members_at_once_lose_nothing(hosts: Hosts) -> None:
     everywhere(hosts.values(), DEBIAN)
     assert kinds(hosts) == "AAA"
@@ -355,7 +370,7 @@ def test_all_members_at_once_lose_nothing(hosts: Hosts) -> None:
         everywhere(hosts.values(), "! ZKD_FAILPOINTS=migrate.step=kill:5 zkd migrate --switch")
         everywhere(hosts.values(), "grep stopping /etc/zkd/zoo.migration; systemctl stop zookeeper")
         for output in everywhere(hosts.values(), "! zkd migrate --switch 2>&1"):
-            assert_error(output, "switched_back")
+            assert_error(output, "switch_failed")
         for host in leader_last(hosts):
             shell(host, "zkd migrate --switch")
         shell(hosts["zk2"], "systemctl stop zkd")

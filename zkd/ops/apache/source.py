@@ -23,7 +23,7 @@ from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.schema import FRESH_NODES
 
 Item = TypeVar("Item")
-PROGRESS_EVERY: Final = 1000
+PROGRESS_EVERY: Final = 100
 COUNTER: Final = 0xFFFFFFFF
 """The part of a zxid that counts within an epoch."""
 PATHS_SHOWN: Final = 5

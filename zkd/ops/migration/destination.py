@@ -75,15 +75,16 @@ def _mount_of(path: Path) -> Path:
 
 def findings(old: OldServer, new: NewServer, chosen: set[Path]) -> Iterator[Finding]:
     """Yield the problems of the new server's places. The operator has named those in `chosen`."""
-    for directory in new.directories:
+    names = (("dataDir", "--data"), ("dataLogDir", "--log-dir"))
+    for directory, (key, option) in zip(new.directories, names, strict=False):
         for outer in {path.resolve() for path in old.directories()} & set(
             directory.resolve().parents
         ):
             what = f"deleting Apache ZooKeeper's directory {outer} would delete zkd's data too"
-            level, mend = Level.ERROR, f"{_OTHER_PLACE}, or specify this one to accept it"
+            level, mend = Level.ERROR, f"{_OTHER_PLACE}, or accept this with {option} {directory}"
             if directory in chosen:
                 level, mend = Level.WARNING, "delete only version-2* there, and purge no package"
-            yield Finding(level, "dataDir", what, str(directory), mend, "apache_data")
+            yield Finding(level, key, what, str(directory), mend, "apache_data")
     yield from _in_use(new)
     for directory in (new.config.parent, *new.directories):
         yield from _closed(new, directory)
@@ -93,11 +94,11 @@ def findings(old: OldServer, new: NewServer, chosen: set[Path]) -> Iterator[Find
     if not new.by_systemd:
         what = "nothing starts zkd at boot, because it will not be a systemd service"
         mend = f"point your init scripts at zkd's zkServer.sh, with ZOOCFGDIR={new.config.parent}"
-        yield Finding(Level.WARNING, "", what, "", mend, "other_service")
+        yield Finding(Level.WARNING, "", what, "", mend, "start_at_boot")
     elif not old.service.unit:
-        what = "Apache ZooKeeper has no systemd unit that this command could disable"
-        mend = "afterwards, remove the scripts and cron jobs that start it"
-        yield Finding(Level.WARNING, "", what, "", mend, "other_service")
+        what = "this command cannot disable whatever starts Apache ZooKeeper at boot"
+        mend = "afterwards, disable the units, scripts and cron jobs that start it"
+        yield Finding(Level.WARNING, "", what, "", mend, "start_at_boot")
 
 
 def _in_use(new: NewServer) -> Iterator[Finding]:

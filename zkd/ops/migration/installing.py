@@ -13,6 +13,7 @@ from typing import Final
 from zkd.base import failpoints
 from zkd.base.installation import shipped
 from zkd.base.system.files import make_durable, replacing
+from zkd.config import reader
 from zkd.config.servers import parse_server
 from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.ops.ensemble.secured.installation import LOG_NAME, run_step, service_user
@@ -38,7 +39,8 @@ def rollback_settings(texts: Mapping[str, str]) -> dict[str, str]:
         if name.removeprefix("server.").isdecimal()
     }
     members = lines if len(lines) > 1 else {}
-    return members | {name: texts[name] for name in _ROLLBACK_KEYS if name in texts}
+    given = (reader.GivenKey(name, texts[name], "") for name in _ROLLBACK_KEYS if name in texts)
+    return members | reader.read(given).texts()
 
 
 def new_record(plan: MigrationPlan) -> MigrationRecord:
@@ -136,6 +138,7 @@ def uninstall(record: MigrationRecord) -> Iterator[Path]:
             run_step(f"systemctl disable --now {unit} || true")  # it may not be installed
     if any(data_in(data_dir)) or any(data_in(log_dir)):
         yield from put_data_aside(data_dir, log_dir)
+    yield from filter(Path.exists, [config.with_suffix(".files")])
     has_previous = os.path.lexists(record.previous_config)
     if config.exists() and (has_previous or not record.previous_config):
         yield config.replace(config.with_suffix(".switched-back"))

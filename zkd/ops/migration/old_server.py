@@ -124,8 +124,8 @@ def find(named: Path | None) -> OldServer:
         "no Apache ZooKeeper server was found",
         str(named or ""),
         "run this as root on the server's host; for a stopped server, specify its zoo.cfg; for a "
-        "container, see docs/install.md",
-        code="not_running",
+        'container, see "Migrate by hand" in docs/migration.md',
+        code="not_running" if named is None else "not_found",
     )
 
 

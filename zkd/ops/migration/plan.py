@@ -81,7 +81,8 @@ def make_plan(order: MigrationOrder) -> MigrationPlan:
     chosen = [path and Path(os.path.normpath(path.absolute())) for path in chosen]
     new = destination.choose(old, order.config, *chosen)
     plan = _translate(old, new, new.files_dir, order.overrides)
-    findings = [*old.findings, *plan.translation.findings]
+    findings = plan.findings
+    findings += [*old.findings, *plan.translation.findings]
     findings += destination.findings(old, new, set(filter(None, chosen)))
     with tempfile.TemporaryDirectory(prefix="zkd-") as name:
         draft = _translate(old, new, Path(name, "files"), order.overrides).translation
@@ -168,14 +169,17 @@ def _examine(
         return ()
 
     def of_tree() -> Iterable[Finding]:
+        if plan.obstacles:  # a large tree takes minutes
+            what = "the znodes and the free space are examined once no other obstacle remains"
+            return [Finding(Level.WARNING, "", what, code="not_checked")]
         served = (MemberProbe(config, order.target).own().zxid or 0) if plan.imports else None
         return tree.findings(plan.old.directories(), new, config, order.progress, served)
 
     for check in (
         of_units,
         lambda: order.dry_run(config),
-        of_tree,
         lambda: MemberProbe(config, order.target).findings(is_running=plan.old.pid is not None),
+        of_tree,
     ):
         try:
             yield from check()

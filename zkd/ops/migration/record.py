@@ -21,6 +21,7 @@ from zkd.base import failpoints
 from zkd.base.errors import BAD_JSON, OperatorError
 from zkd.base.system.files import open_descriptor, replacing, sync_folder
 from zkd.ops.migration.services import ManagedServer
+from zkd.storage.files import is_locked
 
 
 class MigrationStage(StrEnum):
@@ -61,6 +62,10 @@ class MigrationRecord:
     unchanged_zxid: int | None = 0
     is_exported: bool = False
 
+    def is_zkd_running(self) -> bool:
+        """Whether a server uses zkd's data, whoever has started it."""
+        return is_locked(Path(self.new_dirs[0]))
+
     def enter(self, stage: MigrationStage) -> None:
         """Store the record with a new stage. Raises OSError."""
         failpoints.hit("migrate.step")
@@ -98,6 +103,9 @@ def read_record(config: Path) -> MigrationRecord | None:
         return MigrationRecord(**fields | servers | {"stage": MigrationStage(fields["stage"])})
     except FileNotFoundError:
         return None
+    except PermissionError:
+        what, mend = "this user cannot use this file", "run this as root, or add --output FILE"
+        raise OperatorError(what, str(config), mend, code="permission_denied") from None
     except BAD_JSON:
         mend = "remove it, and finish or roll back by hand (docs/migration.md)"
         raise OperatorError("the record is damaged", str(path), mend, code="file_damaged") from None

@@ -97,6 +97,8 @@ class ManagedServer:
             systemctl("disable", "--no-reload", self.unit)
         if self.unit and unit_properties(self.unit)["ActiveState"] != "inactive":
             systemctl("stop", self.unit)
+            if unit_properties(self.unit)["ActiveState"] == "failed":  # a JVM exits with 143
+                systemctl("reset-failed", self.unit)
         for number in (signal.SIGTERM, signal.SIGKILL):
             for pid in self._pids():
                 with suppress(ProcessLookupError):

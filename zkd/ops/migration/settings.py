@@ -171,6 +171,7 @@ class Translation:
                 raise OperatorError(what, setting.where, key.note.rstrip("."), code="unsupported")
             if name == "java.security.krb5.conf":
                 self._require_default_realms(setting)
+                self.drop(name, f"zkd reads {_KRB5_CONF}, which has the same content")
             self.drop(name, key.note)
         elif name == JAAS_FILE and setting.value:
             path = self._path(plain_path(setting.value, dict(java_properties)), setting)

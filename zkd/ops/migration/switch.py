@@ -93,7 +93,7 @@ def _run(order: MigrationOrder, record: MigrationRecord, plan: MigrationPlan | N
         order.say(f"switching back: {' '.join(cause.lines())}")
         go_back(order, record)
         what = f"the switch was undone, because {' '.join(cause.lines())}"
-        raise OperatorError(what, cause.where, cause.mend, code="switched_back") from None
+        raise OperatorError(what, cause.where, cause.mend, code="switch_failed") from None
     try:
         installing.enable_timers(record)
     except OperatorError as error:  # the operator may have masked a timer
@@ -149,7 +149,7 @@ def _stop_apache(
 def _start_zkd(
     order: MigrationOrder, record: MigrationRecord, config: Config, members: MemberProbe
 ) -> None:
-    """Start zkd, and wait until it serves. Raises OperatorError with the complaints in its log."""
+    """Start zkd, wait until it serves, and show the complaints in its log. Raises OperatorError."""
     # Empty members could elect one of themselves, if several were switched at the same time.
     may_start = is_alone(config) or record.new.is_running()
     if not may_start and not wait_until(members.others_carry_on, ELECTION_S):
@@ -159,15 +159,16 @@ def _start_zkd(
     record.new.start()
     failpoints.hit("migrate.step")
     order.say("started zkd")
-    if failure := _await_service(order, record, config, members):
-        found = _COMPLAINT.findall(record.new.recent_output(since))
-        complaints = dict.fromkeys(
-            " ".join((logged or refusal).split()) for logged, refusal in found
-        )
-        for complaint in list(complaints)[-_COMPLAINTS_SHOWN:]:
-            order.say(f"zkd's log: {complaint}")
+    failure = _await_service(order, record, config, members)
+    output = record.new.recent_output(since)
+    complaints = [logged or refusal for logged, refusal in _COMPLAINT.findall(output)]
+    lines = dict.fromkeys(complaints or (output.splitlines() if failure else ()))
+    for line in list(lines)[-_COMPLAINTS_SHOWN:]:
+        order.say(f"zkd's log: {' '.join(line.split())}")
+    if failure:
         mend = "remove the cause that zkd's log names, and repeat the command"
         raise OperatorError(failure, record.new.log, mend, code="not_serving")
+    order.say(f"zkd serves as {members.own().mode}")
 
 
 def _await_service(
@@ -191,7 +192,6 @@ def _await_service(
             order.say(f"waiting for zkd, whose tree has {size(received)}: {state}")
             reported = now
         time.sleep(POLL_S)
-    order.say(f"zkd serves as {own.mode}")
     return ""
 
 

@@ -20,7 +20,7 @@ from zkd.ops.migration.plan import MigrationOrder
 from zkd.ops.migration.record import MigrationRecord, MigrationStage, locked, read_record
 from zkd.ops.migration.services import POLL_S, systemctl, unit_properties, wait_until
 from zkd.storage.database import leaving_no_trace
-from zkd.storage.files import find_log, is_locked
+from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import LogReader
 
 ELECTION_S: Final = 30.0
@@ -35,7 +35,7 @@ def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
     operator has adapted Apache ZooKeeper to all changes since the migration. Raises OperatorError.
     """
     if read_record(order.config) is None:
-        what = "zkd migrate has not migrated a server to this configuration"
+        what = "no server is migrated to this configuration, or it is rolled back already"
         mend = "if the switch had --output, specify the same file"
         raise OperatorError(what, str(order.config), mend, code="not_migrated")
     with locked(order.config):
@@ -65,7 +65,10 @@ def _changes(record: MigrationRecord, config: Config) -> list[str]:
     present = installing.rollback_settings({**config.raw, **lines})
     names = sorted(dict(present.items() ^ record.old_settings.items()))
     changes = [f"{path} is gone" for path in dict.fromkeys(gone)][:_GONE_SHOWN]
-    return changes + [f"zkd has another value of {name}" for name in names]
+    for name in names:
+        old, new = (values.get(name, "unset") for values in (record.old_settings, present))
+        changes.append(f"{name} was {old}, and is {new} now")
+    return changes
 
 
 def _update_java_options(record: MigrationRecord, config: Config) -> None:
@@ -101,7 +104,7 @@ def _stop_zkd(order: MigrationOrder, record: MigrationRecord) -> None:
     fails, zkd has the only current data, and is started again."""
     config = configuration.load(order.config)
     record.new.stop()
-    if not wait_until(lambda: not is_locked(config.data_dir), 5):
+    if not wait_until(lambda: not record.is_zkd_running(), 5):
         what = "zkd still runs, because something else than this command has started it"
         mend = "stop zkd, and repeat the command"
         raise OperatorError(what, str(config.data_dir), mend, code="server_running")

@@ -121,8 +121,8 @@ def test_any_setting_is_read_back(suffix, value) -> None:
 
 
 def test_a_rollback_compares_members_and_limits() -> None:
-    old = {"server.1": "a:1:2", "server.2": "b:1:2", "tickTime": "1"}
-    same = old | {"server.1": "a:1:2:participant", "tickTime": "2"}
+    old = {"server.1": "a:1:2", "server.2": "b:1:2", "jute.maxbuffer": "0x400000"}
+    same = old | {"server.1": "a:1:2:participant", "tickTime": "2", "jute.maxbuffer": "4194304"}
     assert rollback_settings(old) == rollback_settings(same)
     for change in ({"server.3": "c:1:2"}, {"extendedTypesEnabled": "true"}):
         assert rollback_settings(old) != rollback_settings(old | change)
