@@ -60,7 +60,7 @@ def test_a_configuration_elsewhere_gets_a_drop_in(
             "[Service]",
             "ExecStart=",
             f"ExecStart=/opt/zkd/bin/zkd {command} /srv/zk/east.cfg",
-            "ReadWritePaths=/srv/zk/data",
+            "ReadWritePaths=-/srv/zk/data",
             "[Unit]",
             "RequiresMountsFor=/srv/zk/data",
         ]

@@ -97,7 +97,8 @@ class SystemdService:
         lines = []
         if self.config.parent != SERVICE_CONFIGS:
             lines += ["ExecStart=", f"ExecStart={self.program} {command} {self.config}"]
-        lines += [f"ReadWritePaths={folder}" for folder in (*self.data, *writable)]
+        lines += [f"ReadWritePaths=-{folder}" for folder in self.data]
+        lines += [f"ReadWritePaths={folder}" for folder in writable]
         head = f"# Settings required by {self.config}. {_SIGNATURE}"
         if self.data:
             lines += ["[Unit]", *(f"RequiresMountsFor={folder}" for folder in self.data)]
