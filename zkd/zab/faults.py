@@ -7,8 +7,7 @@ from typing import Final
 CLOSED: Final = "closed"
 PEER_CLOSED: Final = "the peer has closed the connection"
 LEADER_CLOSED: Final = "the leader has closed the connection"
-"""The reasons for a connection's orderly end. They serve as codes: the event files of all releases
-have them, and the timeline recognizes them there. These texts never change."""
+"""The reasons for a connection's orderly end."""
 
 
 class PeerFault(Exception):
