@@ -146,9 +146,9 @@ def test_a_long_backlog_stops_reading_until_the_tenant_is_removed(begin: Begin) 
 def test_a_bad_length_behind_waiting_requests_closes_after_them(begin: Begin) -> None:
     front = begin(**keys(paths="/shop", requests="100"))
     client = front.client()
-    client.send(reads(103) + b"\xff" * 20)
+    client.send(reads(160) + b"\xff" * 20)  # some wait, even if a pause refills the bucket
     front.until(lambda: client.state == states.CLOSED)
-    assert len(xids(client)) == 103
+    assert len(xids(client)) == 160
 
 
 def test_operations_of_a_multi_count_for_the_tenant_of_their_paths(begin: Begin) -> None:
