@@ -68,7 +68,7 @@ OF_THE_TEXT = {
     "old protocols": "unsupported",
     "certificate scheme": "plugin_disabled",
     "SASL without users": "no_credentials",
-    "one port twice": "conflicting_keys",
+    "one port twice": "port_in_use",
     "quorum TLS": "missing_key",
     "quorum SASL": "no_credentials",
 }

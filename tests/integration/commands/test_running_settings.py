@@ -93,6 +93,21 @@ def test_the_grade_covers_the_running_server_and_its_next_start(
     assert check(server.config)[0] == {"skipACL", "allowSaslFailedClients"}
 
 
+def test_settings_that_commands_cannot_use_are_reported(server: Server, run_zkd: RunZkd) -> None:
+    def warnings() -> list[str]:
+        findings = json.loads(run_zkd("config", "check", "--json", server.config)[1])["findings"]
+        return [finding["code"] for finding in findings if finding["level"] == "warning"]
+
+    assert "running_unusable" not in warnings()
+    (server.data_dir / "myid").write_text("1")
+    port = free_port()
+    edit(server, f"clientPort={port}")
+    edit(server, f"server.1=127.0.0.1:{free_port()}:{free_port()};127.0.0.1:{port}")
+    assert config_of(server).jute_maxbuffer != LIMIT
+    assert "running_unusable" in warnings()
+    (server.data_dir / "myid").unlink()
+
+
 def test_a_reload_changes_only_the_reloadable_settings(server: Server) -> None:
     for count, (lines, most) in enumerate(
         [("maxCnxns=77\nextendedTypesEnabled=true", 77), ("", 0)], 1

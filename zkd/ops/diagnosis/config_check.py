@@ -59,9 +59,16 @@ def examine_here(
 def running_findings(
     file: Path, examined: Examination, overrides: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """Yield a note if the file's server is running with other settings."""
+    """Yield a note if the file's server is running with other settings, or a warning if commands
+    cannot use those settings."""
     stated = running.settings_of(file, examined)
-    if examined.config and stated and (in_force := stated.in_force(overrides)):
+    if examined.config is None or stated is None:
+        return
+    if (in_force := stated.in_force(overrides)) is None:
+        what = "the running server's settings do not fit this file, so commands use only the file"
+        mend = "add the server's further options to the file, undo the edits, or restart the server"
+        yield Finding(Level.WARNING, "", what, str(file), mend, "running_unusable")
+    else:
         reloadable, fixed = differences(examined.config, in_force)
         if names := (*reloadable.keys, *fixed):
             what = f"the running server has other values, which commands use: {', '.join(names)}"

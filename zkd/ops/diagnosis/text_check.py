@@ -86,4 +86,4 @@ def _ports(config: Config) -> Iterator[Finding]:
         )
         if config.distributed and all(is_taken):
             what = f"{key} {port} is also the quorum port or the election port"
-            yield _error(key, what, "choose different ports", "conflicting_keys")
+            yield _error(key, what, "choose different ports", "port_in_use")
