@@ -30,12 +30,10 @@ _EPHEMERALS = click.option(
     help="Skip ephemeral znodes, or create them as persistent znodes.",
 )  # fmt: skip
 _COUNTERS = click.option(
-    "--counters",
-    type=click.Choice([importing.AUTO, importing.KEEP, importing.SOURCE, importing.RESET]),
+    "--counters", type=click.Choice([importing.AUTO, importing.KEEP, importing.RESET]),
     default=importing.AUTO, show_default=True,
-    help="auto keeps the sequence counters, raises them above all sequential names, and refuses if "
-    f"that takes over {STEPS_MAX:,} steps. keep has no limit. source is keep, but ignores the "
-    "names. reset lets sequential names be used again.",
+    help=f"auto keeps the sequence counters, and refuses if that takes over {STEPS_MAX:,} steps. "
+    "keep does not refuse. reset lets sequential names be used again.",
 )  # fmt: skip
 
 
@@ -145,8 +143,12 @@ def import_(
 
     Sequence counters are advanced last, also on existing znodes, so that no sequential name is used
     twice. Start the application only after the import. Each step creates and deletes a child, which
-    requires both permissions. Each counter ends above the sequential names in FILE, also if FILE
-    has no counters. A name is sequential if it ends in a ten-digit number that begins with 0.
+    requires both permissions.
+
+    Counters in the subtree are also raised above the names that end in a ten-digit number with a
+    leading 0. If that exceeds the limit of --counters auto, or if the server refuses it, the parent
+    gets only the counter in FILE, and a warning names the parent. The limit for names also applies
+    to --counters keep, unless FILE is an export without counters.
 
     The ACL of a new znode applies immediately, including to the creation of its children.
     Authenticate as users with the necessary permissions, or as the superuser.
@@ -181,7 +183,7 @@ def import_(
             max_request=limit,
         )
     _tell_counts(writer, as_json=as_json)
-    if contents.lacks_counters and counters in (importing.AUTO, importing.KEEP):
+    if contents.lacks_counters and counters != importing.RESET:
         terminal.tell(
             "warning: this export has no sequence counters, so they continue after the highest "
             "sequential name in it; numbers of deleted znodes can be used again, which makes "
@@ -290,7 +292,15 @@ def _tell_refused(refused: list[str]) -> None:
 
 
 def _tell_counters_behind(writer: SubtreeWriter, remedy: str) -> bool:
-    """Name the sequence counters that were not advanced. Return whether there are any."""
+    """Name the sequence counters that were not advanced. Return whether any is below the
+    source's."""
+    if parents := writer.counters_below_names:
+        terminal.tell(
+            f"warning: the sequence counters of {some_of(parents)} stay below names that look "
+            f"sequential, because raising them takes over {STEPS_MAX:,} steps in all or was "
+            "refused; if applications create sequential znodes there, import an export whose last "
+            "line has the right `counters`, with --counters keep"
+        )
     if errors := writer.counters_behind:
         terminal.tell(
             f"the sequence counters of {some_of([error.path or '' for error in errors])} were not "

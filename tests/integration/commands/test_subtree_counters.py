@@ -82,7 +82,11 @@ def test_a_copy_continues_the_sequences(
 
 
 def test_names_bound_the_counters_of_an_earlier_export(
-    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path
+    running: Server,
+    client: KazooClient,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     file = exported(run_zkd, running.hosts, "/table", tmp_path / "table")
     *kept, last = file.read_text().splitlines()
@@ -91,12 +95,19 @@ def test_names_bound_the_counters_of_an_earlier_export(
     assert (status, "counters" in text) == (0, True)
     assert next_numbers(client, "/old") == [30, 0, 1]
 
+    monkeypatch.setattr(counters, "STEPS_MAX", 5)
+    for mode, number in (("auto", 10), ("keep", 30)):
+        options = "--into", (top := f"/old-{mode}"), "--counters", mode
+        status, text = run_zkd("subtree", "import", file, running.hosts, *options)
+        assert (status, f"{top}/log" in text) == (0, mode == "auto")
+        assert next_numbers(client, top) == [number, 0, 1]
+
 
 @pytest.mark.parametrize("tool", ["cp", "import", "console", "etcd", "consul"])
 def test_no_counter_ends_below_a_name(
     running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path, tool: str
 ) -> None:
-    """The source's counter is too low, and the copy's own name is new to an existing parent."""
+    """The source's counter is too low. The parent of the copy sees only one create."""
     source, name, file = f"/low-{tool}", "log-0000000040", tmp_path / "file"
     client.create(f"{source}/{name}", makepath=True)
     parent = client.create(f"/parent-{tool}")
@@ -117,29 +128,47 @@ def test_no_counter_ends_below_a_name(
         form = "--input-format", "zkd" if tool == "import" else tool
         assert run_zkd("subtree", "import", file, running.hosts, "--into", top, *form)[0] == 0
     assert client.create(f"{top}/log-", sequence=True) == f"{top}/log-0000000041"
-    assert client.create(f"{parent}/job-", sequence=True) == f"{parent}/job-0000000008"
+    assert client.exists(parent).cversion == 1
 
 
-def test_the_console_moves_a_parents_counter_only_for_a_caller_who_could(
-    running: Server, client: KazooClient
-) -> None:
-    client.create("/inbox", acl=[make_acl("world", "anyone", read=True, create=True)])
-    api = Api(port_of(running)).user("digest ops:secret")
-    for name, status in (("n-0000000500", 403), ("n-0000000000", 201)):
-        body = {"to": f"/inbox/{name}"}
-        assert api.send("POST", "/subtree/copy", body, path="/table/plain").status == status
-    assert client.exists("/inbox").cversion == 1
-
-
-def test_names_that_only_look_sequential_can_be_ignored(
+def test_a_copy_needs_only_create_on_its_parent(
     running: Server, client: KazooClient, run_zkd: RunZkd
 ) -> None:
-    client.create("/phones/0301234567", makepath=True)
-    client.delete(client.create("/phones/gone"))
-    command = "cp", "-R", "/phones", "/phones-2", running.hosts
-    assert (run_zkd(*command)[0], client.exists("/phones-2")) == (2, None)
-    assert run_zkd(*command, "--counters", "source")[0] == 0
-    assert client.create("/phones-2/", sequence=True) == "/phones-2/0000000002"
+    client.create("/inbox", acl=[make_acl("world", "anyone", read=True, create=True)])
+    api, body = Api(port_of(running)).user("digest ops:secret"), {"to": "/inbox/n-0000000500"}
+    assert api.send("POST", "/subtree/copy", body, path="/table/plain").status == 201
+    assert run_zkd("cp", "-R", "/table/plain", "/inbox/n-0000000600", running.hosts)[0] == 0
+    assert client.exists("/inbox").cversion == 2
+
+
+@pytest.mark.parametrize("mode", ["auto", "keep"])
+def test_names_alone_only_cause_a_warning(
+    running: Server, client: KazooClient, run_zkd: RunZkd, tmp_path: Path, mode: str
+) -> None:
+    source = f"/named-{mode}"
+    for path in ("log/log-0000000040", "blocks/0123456789", "plain/0000000007"):
+        client.create(f"{source}/{path}", makepath=True)
+    client.delete(client.create(f"{source}/blocks/gone"))
+    client.set_acls(f"{source}/plain", [make_acl("world", "anyone", read=True, create=True)])
+    file = exported(run_zkd, running.hosts, source, tmp_path / "file")
+    for top, command in (
+        (f"{source}-1", ("cp", "-R", source)),
+        (f"{source}-2", ("subtree", "import", file, "--into")),
+    ):
+        status, text = run_zkd(*command, top, running.hosts, "--counters", mode)
+        assert (status, f"{top}/log" in text) == (0, False), text
+        assert_facts(text, "warning:", f"{top}/blocks", f"{top}/plain")
+        assert next_numbers(client, top) == [41, 2, 1]
+
+
+@pytest.mark.parametrize(
+    ("stated", "ignored"), [(0, []), (10, []), (11, ["/b"]), (100, ["/b", "/a"]), (500, [])]
+)
+def test_the_costliest_names_are_ignored_first(
+    monkeypatch: pytest.MonkeyPatch, stated: int, ignored: list[str]
+) -> None:
+    monkeypatch.setattr(counters, "STEPS_MAX", 100)
+    assert counters.too_costly({"/a": stated}, {"/a": stated + 30, "/b": 60}) == ignored
 
 
 def test_a_container_whose_ephemerals_become_persistent_gets_its_counter() -> None:
@@ -228,9 +257,9 @@ def test_a_huge_counter_is_refused_before_any_write(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def advance(client: object, wanted: dict[str, int], *more: object) -> list[object]:
+    def advance(client: object, wanted: dict[str, int], *more: object) -> dict[str, object]:
         assert not wanted, "these steps would take days"
-        return []
+        return {}
 
     monkeypatch.setattr(counters, "advance", advance)
     client.create("/huge/locks", makepath=True)

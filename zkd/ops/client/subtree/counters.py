@@ -4,7 +4,8 @@ A sequential name ends in the number of creates below its parent so far. A copy 
 creates of the children that still exist, so its names would be used a second time. No client
 request sets a counter. A counter is advanced by creating and deleting a child, once for each step.
 
-A copy's counter is at least the source's, and is above every sequential name that is copied.
+A copy's counter is at least the source's. It is also raised above the sequential names of the
+copied children. A name can be chosen by hand, so a copy that cannot do this only warns.
 
 Source: `PrepRequestProcessor.pRequest2TxnCreate` and `DataNode.copyStat` of Apache ZooKeeper.
 """
@@ -25,7 +26,6 @@ from zkd.ops.client.session import Client, Sent, ZkError, ahead, ignoring
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import LOST, Progress, counter_of, patient
 from zkd.ops.client.subtree.writing import BATCH, BATCH_BYTES, OPERATION_BYTES
-from zkd.tree.paths import parent_and_name
 
 STEPS_MAX: Final = 1_000_000
 """The most steps that a copy takes without being asked to."""
@@ -43,13 +43,13 @@ class CounterTally:
         self.counters: dict[str, int] = {}
         self.by_names: dict[str, int] = {}
         """The lower bounds that sequential names reveal."""
+        self.has_only_names = False
+        """Whether the source is a file in zkd's format that states no counters."""
         self.outrun: set[str] = set()
         """The parents that may have got a sequential child after their counters were read."""
         self.children: Counter[str] = Counter()
         """The children that every copy creates."""
         self._containers: set[str] = set()
-        self._is_ephemeral = False
-        """Whether the top is ephemeral."""
 
     def note(self, znode: SubtreeZnode) -> SubtreeZnode:
         """Count a znode, after its parent, and return it."""
@@ -64,8 +64,6 @@ class CounterTally:
                 self.outrun.add(parent)
                 if _SEQUENTIAL(name):
                     self.by_names[parent] = max(self.by_names.get(parent, 0), number + 1)
-        else:
-            self._is_ephemeral = znode.kind == EPHEMERAL
         return znode
 
     def read_again(self, client: Client, top: str, of_keeper: bool) -> None:
@@ -87,13 +85,24 @@ class CounterTally:
         }
 
     def wanted(self, top: str, *, names: bool = True, ephemerals: bool = False) -> dict[str, int]:
-        """Return the `needed` counters of a copy at `top`, by their whole paths. If `top` has a
-        sequential name, they include the counter of its parent."""
+        """Return the `needed` counters of a copy at `top`, by their whole paths."""
         needed = self.needed(names=names, ephemerals=ephemerals)
-        wanted = {joined(top, path): counter for path, counter in needed.items()}
-        if names and _SEQUENTIAL(top) and (ephemerals or not self._is_ephemeral):
-            wanted[parent_and_name(top)[0]] = int(top[-10:]) + 1
-        return wanted
+        return {joined(top, path): counter for path, counter in needed.items()}
+
+
+def too_costly(stated: Mapping[str, int], with_names: Mapping[str, int]) -> list[str]:
+    """Return the fewest parents whose names must be ignored to stay within STEPS_MAX. The arguments
+    are steps by path. If `stated` alone exceeds the limit, only the additional steps count."""
+    total = sum(stated.values())
+    spare = STEPS_MAX - total if total <= STEPS_MAX else STEPS_MAX
+    additional = Counter(with_names) - Counter(stated)
+    excess, ignored = additional.total() - spare, []
+    for path, steps in additional.most_common():
+        if excess <= 0:
+            break
+        ignored.append(path)
+        excess -= steps
+    return ignored
 
 
 def counters_at(client: Client, paths: list[str], of_keeper: bool = False) -> dict[str, int]:
@@ -125,7 +134,7 @@ def lacking(
 
 def advance(
     client: Client, wanted: Mapping[str, int], max_request: int, progress: Progress
-) -> list[ZkError]:
+) -> dict[str, ZkError]:
     """Bring the counters to at least these values. Return the refusal for each counter
     that stays behind. Raises ZkError for a lost connection."""
     return patient(client, partial(_advance, client, wanted, max_request, progress))
@@ -133,7 +142,7 @@ def advance(
 
 def _advance(
     client: Client, wanted: Mapping[str, int], max_request: int, progress: Progress
-) -> list[ZkError]:
+) -> dict[str, ZkError]:
     steps = lacking(client, wanted, {})
     name, total, done = f"zkd-{secrets.token_hex(4)}", sum(steps.values()), 0
     refusals: dict[str, ZkError] = {}
@@ -165,4 +174,4 @@ def _advance(
             refusals[path] = error
         done += count
         progress("sequence numbers", done, total)
-    return list(refusals.values())
+    return refusals

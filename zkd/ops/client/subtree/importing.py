@@ -10,7 +10,7 @@ from typing import IO, Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.ops.client.session import Client
+from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import counters, key_values, lines
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.lines import SubtreeZnode, joined
@@ -20,10 +20,8 @@ from zkd.ops.client.text import checked
 
 AUTO: Final = "auto"
 KEEP: Final = "keep"
-SOURCE: Final = "source"
 RESET: Final = "reset"
-"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`.
-SOURCE is KEEP, but ignores the names."""
+"""What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`."""
 
 
 class ImportFile(NamedTuple):
@@ -85,11 +83,11 @@ def write(
     top, znodes, paths, tally, has_acls, implied, _ = contents
     _require_parent(client, top)
     writer = SubtreeWriter(client, top, keep_acls=not has_acls, keep_data=implied, **options)
-    wanted = _counters_to_advance(writer, tally, mode)
+    planned = _plan_counters(writer, tally, mode)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
     if deletes:
         writer.delete_others(paths.__contains__)
-    _advance(writer, wanted, progress)
+    _advance(writer, planned, progress)
     return writer
 
 
@@ -122,7 +120,7 @@ def copy(
         first = CounterTally()
         for znode in subtree(client, source, [], acl=False):
             first.note(znode.relative_to(source, of_keeper))
-        _counters_to_advance(writer, first, AUTO)
+        _plan_counters(writer, first, AUTO)
         mode = KEEP
     total = total_of(client, source) if stat.numChildren else 1
     refused: list[str] = []
@@ -130,21 +128,40 @@ def copy(
     tally = CounterTally()
     writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
     tally.read_again(client, source, of_keeper)
-    _advance(writer, _counters_to_advance(writer, tally, mode), progress)
+    _advance(writer, _plan_counters(writer, tally, mode), progress)
     return writer, refused
 
 
-def _counters_to_advance(writer: SubtreeWriter, tally: CounterTally, mode: str) -> dict[str, int]:
-    """Return the counters that the writer's creates leave too low, with their wanted values.
-    Raises OperatorError if `mode` forbids so many steps."""
+class _CounterPlan(NamedTuple):
+    """The counters that a writer's creates leave too low, by path."""
+
+    stated: dict[str, int]
+    """The source's values. A copy fails if it does not reach them."""
+    wanted: dict[str, int]
+    """`stated`, raised above the sequential names."""
+    ignored: list[str]
+    """The parents whose names would take too many steps."""
+
+
+def _plan_counters(writer: SubtreeWriter, tally: CounterTally, mode: str) -> _CounterPlan:
+    """Return the counters to advance. Raises OperatorError if `mode` forbids the steps that the
+    source's counters take."""
     if mode == RESET:
-        return {}
-    wanted = tally.wanted(writer.top, names=mode != SOURCE, ephemerals=writer.ephemerals)
+        return _CounterPlan({}, {}, [])
     children = {joined(writer.top, path): count for path, count in tally.children.items()}
-    steps = counters.lacking(writer.client, wanted, children)
+    stated = tally.wanted(writer.top, names=False, ephemerals=writer.ephemerals)
+    raised = tally.wanted(writer.top, ephemerals=writer.ephemerals)
+    raised = {path: counter for path, counter in raised.items() if counter != stated.get(path)}
+    steps = counters.lacking(writer.client, stated, children)
     if mode == AUTO:
         _require_few(steps)
-    return {path: wanted[path] for path in steps}
+    with_names = counters.lacking(writer.client, raised, children)
+    is_unlimited = mode == KEEP and tally.has_only_names
+    ignored = [] if is_unlimited else counters.too_costly(steps, with_names)
+    for path in ignored:
+        del with_names[path]
+    stated = {path: stated[path] for path in steps}
+    return _CounterPlan(stated, stated | {path: raised[path] for path in with_names}, ignored)
 
 
 def _require_few(steps: Mapping[str, int]) -> None:
@@ -155,22 +172,25 @@ def _require_few(steps: Mapping[str, int]) -> None:
             f"keeping the sequence counters requires {total:,} creates and deletes, "
             f"{steps[path]:,} of them for this znode; the limit is {counters.STEPS_MAX:,}",
             printable(path),
-            "nothing was written; add --counters keep to wait for them, --counters source if the "
-            "names of its children only look sequential, or --counters reset if no "
+            "nothing was written; add --counters keep to wait for them, or --counters reset if no "
             "application relies on sequential names in this subtree; `zkd restore --path` sets "
             "counters at once",
         )
 
 
-def _advance(writer: SubtreeWriter, wanted: Mapping[str, int], progress: Progress) -> None:
+def _advance(writer: SubtreeWriter, planned: _CounterPlan, progress: Progress) -> None:
     """Advance the counters, or only name them in a plan."""
+    stated, wanted, ignored = planned
     for path in wanted:
         writer.tell("advance the sequence counter of", path)
+    refusals: dict[str, ZkError] = {}
     if not writer.plan:
-        writer.counters_behind = counters.advance(
-            writer.client, wanted, writer.max_request, progress
-        )
-    writer.counts.counters_advanced = len(wanted) - len(writer.counters_behind)
+        refusals = counters.advance(writer.client, wanted, writer.max_request, progress)
+    required = {path: stated[path] for path in refusals if path in stated}
+    behind = counters.lacking(writer.client, required, {})
+    writer.counters_behind = [refusals[path] for path in behind]
+    writer.counters_below_names = sorted({*ignored, *refusals} - behind.keys())
+    writer.counts.counters_advanced = len(wanted) - len(refusals)
 
 
 def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> ImportFile:
@@ -209,7 +229,8 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     tally.counters = {
         path: stated[path] for path in stated if path in known and path not in childless
     }
-    is_old = "counters" not in last and last["zxid"] is not None
+    tally.has_only_names = "counters" not in last
+    is_old = tally.has_only_names and last["zxid"] is not None
     return ImportFile(top, (), known, tally, lacks_counters=is_old)
 
 

@@ -89,6 +89,8 @@ class SubtreeWriter:
         self.counts = WriteCounts()
         self.counters_behind: list[ZkError] = []
         """The refusal for each sequence counter that an import or a copy could not advance."""
+        self.counters_below_names: list[str] = []
+        """The parents whose counters were not raised above the names of their children."""
         self._empty: set[str] = set()
         """Znodes that this writer creates without their data, which do not fit the request."""
         self._closing: dict[str, list[ACL]] = {}

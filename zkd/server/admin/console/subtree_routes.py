@@ -134,7 +134,7 @@ def copy(call: Call) -> Json:
         raise ApiError("bad_request", "`to` must be the path of a znode, such as /app/b.")
     if is_below(top, source) or is_below(top, SYSTEM):
         raise ApiError("refused", f"The copy cannot be inside its source, or inside {SYSTEM}.")
-    present = int_at(call.parent(top, Perm.CREATE).stat, CVERSION) & lines.COUNTER_MAX
+    call.parent(top, Perm.CREATE)
     if call.console.frontends.znodes([top]):
         raise ApiError("node_exists", f"{top} already exists. Choose another path.")
     subtree = read(call, source, "zkd cp", COPIED_MAX, with_data=True)
@@ -157,11 +157,9 @@ def copy(call: Call) -> Json:
             acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
     if not creations:
         raise ApiError("refused", "An ephemeral znode cannot be copied.")
-    wanted, above = tally.wanted(top), parent_and_name(top)[0]
-    if wanted.get(above, 0) > present + 1:
-        call.parent(top, Perm.DELETE)  # a client advances a counter by creates and deletes
-    else:
-        wanted.pop(above, None)
+    wanted = tally.wanted(top)
+    if wanted and not tally.needed() and batches.counter_refusals(call):
+        wanted = {}  # names alone do not prevent a copy
     counters = [part for path, counter in wanted.items() for part in _counter_parts(path, counter)]
     with batches.writer(call, "copy", list(creations.items()), {}, counters) as writer:
         for batch in writer.batches(writing.BATCH):
