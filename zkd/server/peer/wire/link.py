@@ -158,9 +158,9 @@ class Link(asyncio.Protocol):
         """A future that completes when the connection is closed."""
         self.closed = False
         self.reason = ""
+        """The first reason that was given for ending the link."""
         self.loss = ""
         """The code of `reason` if the other server or the network has ended the link."""
-        """The first reason that was given for ending the link."""
         self.failure: Exception | None = None
         """The error that ended the connection while a DIFF or a snapshot was being sent."""
         self.unfinished = False
