@@ -486,7 +486,7 @@ def _print_warnings(plan: Plan, request: Request) -> None:
     """Print what a restore leaves out, and what it does besides its writes."""
     _print_ephemerals(plan, request)
     for path in plan.omitted:
-        print(f"skip {printable(path)}: the history omits its value")
+        print(f"skip {printable(path)}: the history omits its value (history.omit)")
     for consequence in (*plan.widened, *plan.exceeded):
         print(f"warning: {consequence}")
     if plan.damage is not None:

@@ -247,12 +247,11 @@ def test_plugins_that_block_or_raise_are_named_and_hold_up_nobody(plugins: Plugi
 
         took = quickest(stop_s, 2)
         told = server.log.read_text()
+    event = r"(?i)\berror\b.* library\.message library=zkd\.plugins .*"
     for text in (
-        r"observer.bad \(acme-observer-bad 1.0\) .*on_commit",
-        "no room for commits",
-        r"metrics.bad \(acme-metrics-bad 1.0\) .*\bstart\b",
-        "nobody to export to",
-        r"observer.unwell \(acme-observer-unwell 1.0\) ",
+        event + r"observer.bad \(acme-observer-bad 1.0\) .*on_commit.*no room for commits",
+        event + r"metrics.bad \(acme-metrics-bad 1.0\) .*\bstart\b.*nobody to export to",
+        event + r"observer.unwell \(acme-observer-unwell 1.0\) .*unwell from the start",
         *LEFT_BEHIND,
     ):
         assert re.search(text, told), text

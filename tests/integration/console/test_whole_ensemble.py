@@ -277,7 +277,9 @@ def test_a_removed_member_leaves_its_authors(
     ensemble.all_serve()
     tabs[1].open("sessions")
     tabs[1].shows("Server 3 is not included", "bob")
-    assert "server 3 " in zkd(2, "sessions")[1]
+    assert re.findall(r"warning: .*?server (\d+)", zkd(2, "sessions")[1]) == ["3"]
+    report = json.loads(zkd(2, "sessions", "--json", "--members", "all")[0])
+    assert [member["id"] for member in report["silent_members"]] == [3]
 
     root = ensemble.client(1, auth_data=[("digest", "root:secret")])
     root.reconfig(None, "3", None)

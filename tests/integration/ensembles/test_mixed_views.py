@@ -53,8 +53,9 @@ def check_commands(members: AsyncEnsemble) -> None:
     shows(1, ["timeline"], "server 1", "server 2", *NAMED)
     shows(1, ["sql", "SELECT address FROM sessions"], *addresses, *NAMED)
     shows(1, ["doctor"], "server 2: serving", *NAMED)
-    shows(1, ["history", "/lock", "-R"], *addresses, "server 3", "server 4", "Apache")
-    shows(1, ["history", "/lock", "-R", "--json"], "older_release", "not_recorded")
+    shows(1, ["history", "/lock", "-R"], *addresses, r"server 3\b.*zkd", r"server 4\b.*Apache")
+    older, apache = r'server 3\b.*"older_release"', r'server 4\b.*Apache.*"not_recorded"'
+    shows(1, ["history", "/lock", "-R", "--json"], older, apache)
 
     # The new commands beside a server of the old release.
     shows(3, ["sessions"], "127.0.1.3:")

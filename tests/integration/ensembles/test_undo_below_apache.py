@@ -36,8 +36,12 @@ def restores(hosts: str, port: int) -> None:
         client.delete(client.create("/app/item-", sequence=True))
         refusal = undo_deletion("/app")
         assert refusal["code"] == "unavailable"
-        assert_facts(refusal["error"], "leader", "zkd")
+        assert_facts(refusal["error"], "zkd leader move")
         assert client.exists("/app") is None
+
+        # This leader sets no counters, but names alone do not prevent a copy.
+        client.create("/customers/0123456789", makepath=True)
+        assert api.code("POST", "/subtree/copy", {"to": "/copy"}, path="/customers") == "ok"
 
 
 @cases("ZA", slow=["ZA"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -193,7 +194,8 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     for name in ("gone", "empty"):
         client.delete(f"{top}/{name}", recursive=True)
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--plan")
-    assert (status, f"skip {top}/gone: " in printed) == (0, True), printed
+    assert status == 0, printed
+    assert re.search(rf"skip {top}/gone: .*history\.omit", printed), printed
     status, printed = run_zkd("restore", "--data", data, "--at", then, "--live", "--json")
     (report,), skipped = objects((status, printed)), ("changed", "gone", "gone/child")
     assert (status, report["omitted"]) == (1, [f"{top}/{one}" for one in skipped])
@@ -210,7 +212,7 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     status, printed = run_zkd(
         "restore", "--data", data, "--at", then, "--path", f"{top}/gone/child"
     )
-    assert (status, f"where: {top}/gone\n" in printed) == (2, True), printed
+    assert_fails((status, printed), "values_omitted", f"where: {top}/gone\n")
 
     client.delete(top, recursive=True)
     with wire.Client(server.port) as raw:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import http.client
+import re
 import struct
 import time
 from collections.abc import Iterator
@@ -240,7 +241,9 @@ def test_a_plugin_that_freezes_its_process_is_named_and_skipped(plugins: PluginF
     with testing.server(QUICK_WATCHDOG) as server:
         log = server.log.read_text()
         assert log.count("plugin.hung plugin=auth.frozen") == 2  # the front-end and the peer
-        assert log.count("auth.frozen (acme-auth-frozen 1.0) ") == 2
+        event = r"(?i)\berror\b.* library\.message library=zkd\.plugins .*"
+        skipped = r"auth\.frozen \(acme-auth-frozen 1\.0\) .*watchdog\.timeout"
+        assert len(re.findall(event + skipped, log)) == 2, log
         with wire.Client(server.port) as client:
             client.send(wire.request(-4, wire.AUTH, wire.auth("frozen", b"")))
             assert client.next().err == Err.AUTH_FAILED

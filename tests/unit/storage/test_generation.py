@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import signal
 import struct
 import subprocess
@@ -180,8 +181,8 @@ def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
     assert not list(data.glob("snapshot-*")), "unpacked by a restore that was killed"
 
 
-@pytest.mark.parametrize(("path", "why"), [("/a/b", "/a"), ("/zookeeper", "/zookeeper")])
-def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why: str) -> None:
+@pytest.mark.parametrize(("path", "named"), [("/a/b", "/a"), ("/zookeeper", "/zookeeper")])
+def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, named: str) -> None:
     engine = open_engine(tmp_path, SMALL)
     writer = new_generation(engine)
     write_tree(writer, Model(), random.Random(2))
@@ -190,8 +191,9 @@ def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why:
         writer.nodes([(path, b"", bytes(68), None)])
         writer.finish(1)
 
-    with raises("file_damaged", why):
+    with raises("file_damaged") as raised:
         rest()
+    assert set(re.findall(r"/[\w/]+", str(raised.value))) == {named}
     writer.abandon()
     engine.close()
 

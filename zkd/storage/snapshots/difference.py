@@ -159,7 +159,8 @@ class Difference:
             if self._live.node(path) is None and (node := node_at(self._wanted, path)) is not None:
                 if is_omitted(node.data):
                     what = "this ancestor is missing, and the history omits its value"
-                    raise OperatorError(what, path, "create it first, or restore from a backup")
+                    mend = "create it first, or restore from a backup"
+                    raise OperatorError(what, path, mend, code="values_omitted")
                 self.differing += 1
                 yield from self._only_wanted(row_of(path, node))
 

@@ -30,7 +30,6 @@ from zkd.tree.stat import CZXID, MZXID
 TRIES: Final = 3
 """How often a batch is sent while its znodes vanish, as ephemeral znodes and containers do."""
 
-NO_COUNTERS: Final = "The counters of sequential znodes cannot be set: {}."
 Write = tuple[str, rq.WireRequest]
 """A request with its path."""
 
@@ -151,7 +150,7 @@ def _setting_counters(call: Call, own: BatchWriter, counters: Sequence[bytes]) -
                 raise
             write()
     except OperatorError as error:
-        raise ApiError("unavailable", NO_COUNTERS.format(error.what)) from error
+        raise ApiError("unavailable", _no_counters(error)) from error
 
 
 def counter_refusals(call: Call) -> list[str]:
@@ -159,5 +158,11 @@ def counter_refusals(call: Call) -> list[str]:
     try:
         rewriting.RestoreSession(call.console.site.runtime_dir()).close()
     except OperatorError as error:
-        return [NO_COUNTERS.format(error.what)]
+        return [_no_counters(error)]
     return []
+
+
+def _no_counters(error: OperatorError) -> str:
+    text = f"The counters of sequential znodes cannot be set: {error.what}."
+    move = " Move the leadership to a server with this version (`zkd leader move N`)."
+    return text + move if error.code == "unsupported" else text
