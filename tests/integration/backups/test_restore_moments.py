@@ -320,7 +320,8 @@ def test_missing_and_cut_files_are_named(
     (archive / segments[1].name).write_bytes(segments[1].read_bytes())
     assert_fails(run_zkd(*restore), "moment_unavailable")
     whole = segments[0].read_bytes()
-    flipped = whole[:200] + bytes([whole[200] ^ 1]) + whole[201:]
+    at = min(200, len(whole) - 10)  # on a busy machine, the segment has only one transaction
+    flipped = whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
     for damaged, said in ((whole[:-5], "incomplete"), (b"", "incomplete"), (flipped, "damaged")):
         (archive / segments[0].name).write_bytes(damaged)
         status, printed = run_zkd(*restore)

@@ -93,7 +93,7 @@ def ask_everything(servers: Guarded, owner: Session) -> None:
     zxids = plants.plant(owner)
     for word in sorted(WORDS):
         assert stranger.words(servers.port, servers.login(OWNER).tls, [word]), word
-    assert b"zkd_" in stranger.exchange(servers.http_ports[1], None, SCRAPE)
+    until(lambda: b"zkd_" in stranger.exchange(servers.http_ports[1], None, SCRAPE))
     header = f"Authorization: {servers.kind.scheme} {OWNER}:{PASSWORDS[OWNER]}"
     requests = {
         (route.name, route.method): next(stranger.requests(route, zxids, owner.session.session))

@@ -374,7 +374,8 @@ def test_a_kept_log_is_replayed_into_a_tree_that_is_durable_before_the_log_names
     with system_calls("fsync") as calls:
         done = server.restore(snapshot, KEEP_LOG)
     assert done == Restored(1, 3, NODES - 3, 2, done.moved, None, None, THEIRS)
-    assert calls[:5] == [("fsync", "tree-2.db"), ("fsync", "data")] * 2 + [("generation", 1)]
+    assert calls[:2] == [("fsync", "data"), ("fsync", "log")], "the probe of the file systems"
+    assert calls[2:7] == [("fsync", "tree-2.db"), ("fsync", "data")] * 2 + [("generation", 1)]
     assert list(map(names, done.moved)) == [{"tree-1.db"}]
     assert (server.sessions_after("123"), identity.read(server.data)) == ({SESSION: 4000}, OURS)
     assert server.steps == ["tree", "copy", "log", "tree"]

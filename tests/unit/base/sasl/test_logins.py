@@ -78,7 +78,7 @@ def test_a_jaas_file(jaas_file: Path) -> None:
         ("Server {\n a.b.C wanted x=1;\n};", 2, "required"),
         ("Server {\n a.b.C required x=1\n};", 3, "'}'"),
         ("Server {\n a.b.C required x=1;\n}", 3, "';'"),
-        ('Server {\n a.b.C required x="${my.property}";\n};', 2, "Java"),
+        ('Server {\n a.b.C required x="${my.property}";\n};', 2, "my.property=VALUE"),
         ("Twice {};\nTwice {};", 2, "Twice"),
         ('Server {\n a.b.C required x="1;\n};', 2, "quote"),
     ],
