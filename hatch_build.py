@@ -52,6 +52,7 @@ zkd/base/jute/codec.py
 zkd/base/jute/protocol.py
 zkd/base/jute/quorum.py
 zkd/base/jute/txn.py
+zkd/telemetry/metrics/cost.py
 zkd/telemetry/metrics/instruments.py
 zkd/telemetry/metrics/loop_stalls.py
 zkd/telemetry/metrics/moments.py
@@ -81,6 +82,7 @@ zkd/server/frontend/reading/packed.py
 zkd/server/frontend/reading/reads.py
 zkd/server/frontend/reading/replica.py
 zkd/server/frontend/reading/tree_view.py
+zkd/server/frontend/reporting/costs.py
 zkd/server/frontend/reporting/counters.py
 zkd/server/frontend/reporting/reporters.py
 zkd/server/frontend/reporting/request_metrics.py

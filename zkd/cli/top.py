@@ -12,7 +12,6 @@ import threading
 import tty
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
@@ -33,7 +32,7 @@ from zkd.ops.diagnosis.watcher import Watcher
 from zkd.ops.local.members import TIMEOUT_S
 from zkd.telemetry.logs.format import stamp
 from zkd.telemetry.status.events import TimelineEvent
-from zkd.telemetry.status.top import TopLists, TopRow
+from zkd.telemetry.status.top import SessionCost, TopLists, TopRow
 
 KEY_WAIT_S: Final = 0.1
 ONCE_LINES: Final = 60
@@ -128,6 +127,7 @@ def _wants_to_quit(keyboard: int | None) -> bool:
 
 PROBLEMS_MAX: Final = 3
 GAP: Final = 3
+COST_PARTS_FROM: Final = 72
 THREE_COLUMNS_FROM: Final = 150
 SEVERITY_STYLES: Final = {"info": "", "warning": "yellow", "error": "bold red"}
 NOT_LOCAL: Final = (
@@ -245,19 +245,15 @@ def _timing(name: str, timing: Timing) -> Text:
 
 
 def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool) -> list[Text]:
-    """The six lists in two or three columns, in at most `room` lines.
+    """The costliest sessions, then six lists in two or three columns, in at most `room` lines.
 
     With `steady`, short lists are padded, so that the others keep their places between screens.
     """
-    sessions = [
-        replace(row, name=f"{row.name} {figures.clients.get(row.name, '').rpartition(':')[0]}")
-        for row in top.sessions
-    ]
     lists: list[tuple[str, str, Pairs]] = [
+        ("Paths by cost", "cost/s", _busy(top.costly_paths)),
+        ("Users", "requests/s", _busy(top.users)),
         ("Paths read", "per s", _busy(top.reads)),
         ("Paths written", "per s", _busy(top.writes)),
-        ("Sessions", "per s", _busy(sessions)),
-        ("Users", "per s", _busy(top.users)),
         ("Paths watched", "watches", [(_name(row), _count(row.count)) for row in top.watches]),
         ("Slow requests", "ms", [_slow(request, figures) for request in figures.slow_requests]),
     ]
@@ -265,9 +261,11 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
     bands = [lists[start : start + columns] for start in range(0, len(lists), columns)]
     column_width = (width - GAP * (columns - 1)) // columns
     room -= min(1 + len(figures.events), max(3, room // 4)) if figures.events else 0
-    spaced = room >= len(bands) * 6
-    rows = max(1, room // len(bands) - 1 - spaced)
-    lines = []
+    spaced = room >= (len(bands) + 1) * 6
+    rows = max(1, room // (len(bands) + 1) - 1 - spaced)
+    first_rows = max(1, room - len(bands) * (rows + 1 + spaced) - 1 - spaced)
+    lines = _sessions(figures, top.costly_sessions[:first_rows], width)
+    lines += [Text()] * (first_rows + 1 + spaced - len(lines) if steady else spaced)
     for band in bands:
         blocks = [_block(title, unit, pairs[:rows], column_width) for title, unit, pairs in band]
         for cells in zip_longest(*blocks, fillvalue=Text(" " * column_width)):
@@ -276,13 +274,27 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
     return lines
 
 
+def _sessions(figures: Figures, rows: Sequence[SessionCost], width: int) -> list[Text]:
+    """The list of sessions by cost, with the parts of the cost if the screen is wide enough."""
+    cells = ("{0:>7}{1:>11}{2:>9}{3:>9}" if width >= COST_PARTS_FROM else "{3}").format
+    pairs = []
+    for row in rows:
+        host = figures.clients.get(row.name, "").rpartition(":")[0]
+        parts = _count(row.operations), size(round(row.bytes)), _count(row.watch_events)
+        pairs.append((f"{row.name} {host}{_at(row.servers)}", cells(*parts, _count(row.cost))))
+    return _block("Sessions by cost", cells("ops/s", "bytes/s", "events/s", "cost/s"), pairs, width)
+
+
 def _busy(rows: Sequence[TopRow]) -> Pairs:
     return [(_name(row), _count(row.per_second)) for row in rows if row.per_second]
 
 
 def _name(row: TopRow) -> str:
-    servers = f" @{','.join(map(str, row.servers))}" if row.servers else ""
-    return f"{row.name}{' and below' * row.subtree}{servers}"
+    return f"{row.name}{' and below' * row.subtree}{_at(row.servers)}"
+
+
+def _at(servers: Sequence[int]) -> str:
+    return f" @{','.join(map(str, servers))}" if servers else ""
 
 
 def _server(event: TimelineEvent, figures: Figures) -> str:

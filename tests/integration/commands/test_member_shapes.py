@@ -105,7 +105,9 @@ READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "events": read_events,
     "id": lambda asker, *_: asker("id", {}),
     "tenants": lambda asker, *_: ensemble_routes.joined_tenants(asker("tenants", {}).answers),
-    "connections": lambda asker, _, session: views.connections(asker, [session], watch_paths=9),
+    "connections": lambda asker, _, session: views.connections(
+        asker, [session], watch_paths=9, requests=True
+    ),
     "top": lambda asker, *_: views.load(asker, 20, with_events=True),
     "slow_requests": lambda asker, *_: views.slow_requests(asker, 20),
 }

@@ -163,7 +163,9 @@ def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
         "standalone": True,
         "silent_members": [],
         "read_paths": [{"path": "/idle", "per_s": 0.04, "count": 9}],
-        "clients": [{"session": hex(n), "user": one, "per_s": 2} for n, one in enumerate(users)],
+        "costly_clients": [
+            {"session": hex(n), "user": one, "per_s": 2} for n, one in enumerate(users)
+        ],
     }
     tab.page.route("**/api/v1/top*", lambda route: route.fulfill(json=top))
     tab.open("top")

@@ -273,6 +273,21 @@ def test_top_lists_and_slow_requests_name_their_paths(
     expect(row.locator(".longest").first).to_contain_text(re.compile(r"\d m?s"))
 
 
+@pytest.mark.slow("console")
+def test_the_costliest_client_leads_to_its_requests(tab: Tab, server: testing.Server) -> None:
+    client = server.client()
+    client.create("/bulky", bytes(500_000))
+    tab.open("top")
+    for kind, name in (("paths", "/bulky"), ("clients", session_of(client))):
+        first = tab.page.locator(f".costly_{kind} li").first.filter(has_text=name)
+        until(lambda first=first: client.get("/bulky") and first.count())
+    tab.press(tab.link(session_of(client)))
+    row = tab.page.get_by_role("row").filter(has_text="/bulky").first
+    expect(row).to_contain_text(re.compile("getData.*500 kB"))
+    client.delete("/bulky")
+    client.stop()
+
+
 def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> None:
     client = server.client(auth_data=[("digest", f"{MARKUP}:secret")])
     folder = f"/{MARKUP}\u202egpj.exe"

@@ -256,6 +256,21 @@ def test_what_an_acl_hides_is_in_no_answer(api: Api, writable: Server, alice: Ka
     until(lambda: audited(writable, operation="console_znode", znode="/vault", user="bob"))
 
 
+def test_recent_requests_show_only_permitted_paths_and_sizes(api: Api, alice: KazooClient) -> None:
+    def requests(caller: Api) -> list[tuple[str, str | None, int | None]]:
+        rows = caller.get(f"/sessions/{hex(alice.client_id[0])}")["requests"]
+        return [(row["operation"], row["path"], row["reply_bytes"]) for row in rows[:2]]
+
+    alice.create("/safe", bytes(100), acl=ALICE_ONLY)
+    alice.create("/safe/in", acl=OPEN_ACL_UNSAFE)
+    requests(api)  # the next requests are recorded under any load
+    alice.get("/safe")
+    alice.exists("/safe/in")
+    assert requests(api.user(ALICE)) == [("exists", "/safe/in", 68), ("getData", "/safe", 172)]
+    for other in (api, api.user(BOB)):
+        assert requests(other) == [("exists", None, None), ("getData", "/safe", None)]
+
+
 def test_changes_are_ordinary_writes_of_the_user(
     api: Api, writable: Server, alice: KazooClient
 ) -> None:

@@ -113,6 +113,22 @@ def test_writes_to_many_znodes_make_none_of_them_busy(scraped: Scraped) -> None:
     assert set(counts.values()) <= {1}
 
 
+def test_every_write_of_a_multi_counts_for_its_path(scraped: Scraped) -> None:
+    client = scraped.server.client()
+    client.ensure_path("/table/log")
+    client.create("/table/pointer")
+
+    def are_counted() -> bool:
+        multi = client.transaction()
+        multi.create("/table/log/entry-", sequence=True)
+        multi.set_data("/table/pointer", b"")
+        multi.commit()
+        samples, name = scraped.samples(), 'zkd_top_path_writes{{path="/table/{}"}}'.format
+        return all(samples.get(name(path), 0) > 2 for path in ("log/", "pointer"))
+
+    until(are_counted)
+
+
 def test_the_busiest_paths_are_logged(scraped: Scraped) -> None:
     client = scraped.server.client()
     client.create("/logged")

@@ -94,6 +94,12 @@ def watches(booted: Machine) -> None:
     booted.until("curl -s http://zk{1,2,3}:7000/metrics | grep ^watch_count", "watch_count 300")
 
 
+def client_overload(booted: Machine) -> None:
+    code = "zk.create('/big', bytes(500_000))\nwhile True: zk.get('/big'); time.sleep(0.1)"
+    client(booted, code, more="> /dev/null 2>&1 &")
+    booted.until("zkd top /etc/zkd/zoo.cfg --once", "/big")
+
+
 def slow_start(booted: Machine) -> None:
     booted.run("systemctl stop zkd; rm -r /var/lib/zkd/*; zkd init /etc/zkd/zoo.cfg --myid 1")
     client(booted, "for n in range(1000): zk.create('/n', bytes(9000), sequence=True)")
@@ -132,6 +138,7 @@ STATES: dict[str, Callable[[Machine], None]] = {
     "disk-full": disk_full,
     "slow-writes": slow_writes,
     "watches": watches,
+    "client-overload": client_overload,
     "slow-start": slow_start,
     "out-of-memory": out_of_memory,
     "machine-replaced": machine_replaced,

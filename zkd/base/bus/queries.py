@@ -119,6 +119,12 @@ class WatchPaths(NamedTuple):
     limit: int
 
 
+class RecentRequests(NamedTuple):
+    """Ask for the recent requests of a connected session, the newest first."""
+
+    session: int
+
+
 class Ephemerals(NamedTuple):
     """Ask for the number of a session's ephemeral znodes, and the first `limit` paths."""
 
@@ -152,7 +158,7 @@ class AskMembers(NamedTuple):
 Order = Reset | SetTraceMask | ShedConnections | MoveLeader | Flush | Purge
 ConsoleQuery = (
     LastApplied | Znodes | Children | ListSessions | SessionConnections | SessionCount
-    | WatchPaths | Ephemerals | SlowRequests | CloseSession
+    | WatchPaths | RecentRequests | Ephemerals | SlowRequests | CloseSession
 )  # fmt: skip
 Query = Statistics | Order | ConsoleQuery | AskMembers
 
@@ -164,6 +170,7 @@ _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
     "applied": LastApplied, "znodes": Znodes, "children": Children, "session_page": ListSessions,
     "sessions": SessionConnections, "session_count": SessionCount, "watch_paths": WatchPaths,
     "ephemerals": Ephemerals, "slow_requests": SlowRequests, "close_session": CloseSession,
+    "recent_requests": RecentRequests,
 }  # fmt: skip
 _NAMES: Final[dict[type, str]] = {kind: name for name, kind in (_ORDERS | _CONSOLE).items()}
 

@@ -99,7 +99,7 @@ class ServerReader:
         for reply in answers.values():
             for session, (host, port) in reply.get("clients", {}).items():
                 reading.clients[hex(unsigned(session))] = f"{host}:{port}"
-        self._sessions = [signed(int(row.name, 16)) for row in top.sessions]
+        self._sessions = [signed(int(name, 16)) for name in top.session_names()]
         data_dir = answers.get("admin", {}).get("data_dir")
         events, reading.slow = latest_events(Path(data_dir)) if data_dir else ([], [])
         frontends = sum(name.startswith("frontend") for name in (*answers, *missing))

@@ -7,6 +7,7 @@ nothing. An answer may have more fields than its shape, because later releases a
     [shape]           a list of any length
     (shape, shape)    a list of exactly these items
     OrNull(shape)     null, or that shape
+    OrAbsent(shape)   that shape, in a field that an earlier release does not send
     a function        a value for which it is true
 """
 
@@ -18,7 +19,6 @@ from typing import Any, Final
 
 from zkd.ops.local.tenants import TenantRow
 from zkd.telemetry.status.events import TIME_MS_MAX
-from zkd.telemetry.status.top import TopLists
 
 Shape = Any
 _LIMIT: Final = 1 << 64
@@ -27,6 +27,13 @@ _LIMIT: Final = 1 << 64
 @dataclass(frozen=True, slots=True)
 class OrNull:
     """A shape that also admits null. Its field must be present nevertheless."""
+
+    shape: Shape
+
+
+@dataclass(frozen=True, slots=True)
+class OrAbsent:
+    """The shape of a field that may be missing."""
 
     shape: Shape
 
@@ -81,6 +88,19 @@ _EVENT: Final = {
 _TOP_ROW: Final = {
     "name": _text, "count": _number, "per_second": _number, "servers": [_whole], "subtree": _flag,
 }  # fmt: skip
+_SESSION_COST: Final = {
+    "name": _text, "cost": _number, "operations": _number, "bytes": _number,
+    "watch_events": _number,
+}  # fmt: skip
+_TOP_LISTS: Final = {
+    "reads": [_TOP_ROW], "writes": [_TOP_ROW], "watches": [_TOP_ROW], "sessions": [_TOP_ROW],
+    "users": [_TOP_ROW], "costly_paths": OrAbsent([_TOP_ROW]),
+    "costly_sessions": OrAbsent([_SESSION_COST]),
+}  # fmt: skip
+_RECENT_REQUEST: Final = {
+    "time_ms": _time, "op": _text, "path": _text, "operations": _whole, "request_bytes": _whole,
+    "reply_bytes": _whole,
+}  # fmt: skip
 _SLOW_REQUEST: Final = {
     "time_ms": _time, "ms": _number, "client": _text, "session": _text, "op": _operation,
     "path": _text, "hops": _durations,
@@ -127,6 +147,8 @@ def _connections(asked: Mapping[str, Any]) -> Shape:
     if asked["fields"]:
         row = row | {"main_user": _text}
         row = {name: row[name] for name in asked["fields"] if name in row}
+    if asked.get("requests"):
+        row = row | {"requests": OrAbsent([_RECENT_REQUEST])}
     return {"rows": [row | {"watch_paths": [_text]} if asked["watch_paths"] else row]}
 
 
@@ -145,7 +167,7 @@ SHAPES: Final[Mapping[str, Shape]] = {
         "rows": [_CONNECTION | _IDENTITIES | {"ephemerals": _whole}],
     },
     "top": {
-        "lists": {field.name: [_TOP_ROW] for field in fields(TopLists)},
+        "lists": _TOP_LISTS,
         "path_depth": _whole,
         "connections": OrNull(_number),
         "clients": [{name: _CONNECTION[name] for name in ("session", "address", "user")}],
@@ -174,6 +196,8 @@ def _fault(value: Any, shape: Shape) -> str | None:
     """The path from a value to its first wrong part, followed by what is wrong."""
     if callable(shape):
         return None if shape(value) else " has an unexpected value"
+    if isinstance(shape, OrAbsent):
+        return _fault(value, shape.shape)
     if isinstance(shape, OrNull):
         return None if value is None else _fault(value, shape.shape)
     if isinstance(shape, dict):
@@ -183,6 +207,8 @@ def _fault(value: Any, shape: Shape) -> str | None:
 
 def _fault_of_object(value: dict[str, Any], shape: dict[str, Shape]) -> str | None:
     for name, part in shape.items():
+        if name not in value and isinstance(part, OrAbsent):
+            continue
         if fault := _fault(value[name], part) if name in value else " is missing":
             return f".{name}{fault}"
     return None

@@ -22,11 +22,11 @@ from zkd.ops.local import members
 from zkd.ops.local.members import Replies
 from zkd.telemetry.status.connections import Connection, Paging
 from zkd.telemetry.status.events import TimelineEvent, judged, place_in_time
-from zkd.telemetry.status.top import TopLists, TopRow, joined_lists
+from zkd.telemetry.status.top import SessionCost, TopLists, TopRow, costs_of_requests, joined_lists
 
 Ask = Callable[[str, Mapping[str, Any]], Replies]
 """Asks some members about a topic, with these arguments."""
-T = TypeVar("T", TimelineEvent, TopRow)
+T = TypeVar("T", TimelineEvent, TopRow, SessionCost)
 
 NAMED_MAX: Final = 5000
 """The most sessions that a question names. For more, each member sends all its connections."""
@@ -102,13 +102,19 @@ class Connections:
 
 
 def connections(
-    ask: Ask, sessions: Collection[int] | None, wanted: Sequence[str] = (), watch_paths: int = 0
+    ask: Ask,
+    sessions: Collection[int] | None,
+    wanted: Sequence[str] = (),
+    watch_paths: int = 0,
+    *,
+    requests: bool = False,
 ) -> Connections:
     """The connections of these sessions, or of all. They have `server`, and the `wanted` fields or
     else all fields. If two members have a session, its client has moved to the later connection."""
     named = sorted(sessions) if sessions is not None and len(sessions) <= NAMED_MAX else None
     names = ["session", "established_ms", *wanted] if wanted else []
-    replies = ask("connections", {"sessions": named, "fields": names, "watch_paths": watch_paths})
+    asked = {"sessions": named, "fields": names, "watch_paths": watch_paths, "requests": requests}
+    replies = ask("connections", asked)
     rows = sorted(_rows(replies, "rows"), key=lambda row: row["established_ms"])
     by_session = {
         row["session"]: row for row in rows if sessions is None or row["session"] in sessions
@@ -138,12 +144,7 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
     replies = ask("top", {"limit": limit, "events": with_events})
     answers = replies.answers
     lists = {
-        sid: TopLists(
-            *(
-                [_made(TopRow, row) for row in answer["lists"][part.name]]
-                for part in fields(TopLists)
-            )
-        ).marked(answer["path_depth"])
+        sid: _top_lists(answer["lists"]).marked(answer["path_depth"])
         for sid, answer in answers.items()
     }
     return Load(
@@ -154,6 +155,17 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
         [event for _, event in _by_time(replies, "slow")],
         replies,
     )
+
+
+def _top_lists(lists: Mapping[str, Any]) -> TopLists:
+    """The lists in a member's answer. zkd 1.1.0 sends no costs."""
+    reads, writes, watches, sessions, users, paths = (
+        [_made(TopRow, row) for row in lists.get(name, ())]
+        for name in ("reads", "writes", "watches", "sessions", "users", "costly_paths")
+    )
+    costs = [_made(SessionCost, row) for row in lists.get("costly_sessions", ())]
+    costs = costs or costs_of_requests(sessions)
+    return TopLists(reads, writes, watches, sessions, users, paths, costs)
 
 
 def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:

@@ -12,7 +12,14 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any, Final
 
-from zkd.base.bus.queries import ListSessions, SessionCount, SlowRequests, Statistics, WatchPaths
+from zkd.base.bus.queries import (
+    ListSessions,
+    RecentRequests,
+    SessionCount,
+    SlowRequests,
+    Statistics,
+    WatchPaths,
+)
 from zkd.base.jute.codec import wrap_long
 from zkd.config import Config
 from zkd.server.admin.console import scans
@@ -72,7 +79,8 @@ class OwnViews:
     def connections(self, asked: Mapping[str, Any]) -> Json:
         """The connections of `sessions`, or all connections if that is null. Each has only
         `fields`, if these are given, and up to `watch_paths` of the paths that it watches. The
-        field `main_user` exists only on request: the one user that `zkd locks` shows."""
+        field `main_user` exists only on request: the one user that `zkd locks` shows. With
+        `requests`, each has its recent requests."""
         if asked["sessions"] is None:
             rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
@@ -83,7 +91,13 @@ class OwnViews:
             rows = [{name: row.get(name) for name in fields} for row in rows]
         if most := asked["watch_paths"]:
             rows = [row | {"watch_paths": self._watched(row["session"], most)} for row in rows]
+        if asked.get("requests"):
+            rows = [row | {"requests": self._requests(row["session"])} for row in rows]
         return {"rows": rows}
+
+    def _requests(self, session: int) -> list[Json]:
+        parts = self.frontends.ask_all(RecentRequests(session))
+        return [request for part in parts for request in part]
 
     def _with_main_users(self, rows: list[Connection]) -> list[Connection]:
         query = Statistics(owners=[row["session"] for row in rows])
@@ -127,7 +141,9 @@ class OwnViews:
         metrics = self.metrics()
         lists = top_lists([metrics], asked["limit"])
         try:
-            clients = self.frontends.sessions(wrap_long(int(r.name, 16)) for r in lists.sessions)
+            clients = self.frontends.sessions(
+                wrap_long(int(name, 16)) for name in lists.session_names()
+            )
         except ApiError:
             clients = {}
         events, slow = latest_events(self._config.data_dir) if asked["events"] else ([], [])

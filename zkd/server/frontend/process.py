@@ -201,7 +201,7 @@ class FrontEndProcess:
         self.open_queries = OpenQueries(self.bus)
         console = ConsoleQueries(
             child.name, self.auth, self.clients, self.grant, self.replica, self.writes,
-            reporters.slow_requests,
+            reporters.slow_requests, reporters.costs,
         )
         self.queries: QueryHandler = QueryHandler(
             child, self.loop, self.log, self.open_queries, self.clients, self.grant, self.replica,

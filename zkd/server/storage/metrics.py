@@ -8,7 +8,6 @@ import os
 import time
 from collections import deque
 from pathlib import Path
-from random import random
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus.messages import Txn
@@ -20,9 +19,9 @@ from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.moments import Marks, known
 from zkd.telemetry.metrics.namespace_writes import NamespaceWrites
 from zkd.telemetry.metrics.registry import Dump, Metrics
-from zkd.telemetry.metrics.shares import Pace, Pick, Shares, path_pick
+from zkd.telemetry.metrics.shares import Pace, Shares, evenly_picked, path_pick
 from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
-from zkd.tree.effects import CHANGED, Effect
+from zkd.tree.effects import CHANGED, KIND, PATH, Effect
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -74,7 +73,7 @@ class StorageMetrics(Metrics):
         self._unsampled = self._gap = 0
         """The writes since the last sample for `zkd_top_path_writes`, and between two samples."""
         self._in_tick = 0
-        """The transactions that samples for `zkd_top_path_writes` have stood for in this TICK_S."""
+        """The writes that samples for `zkd_top_path_writes` have stood for in this TICK_S."""
         self._tick_began = -math.inf
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
         self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
@@ -98,14 +97,14 @@ class StorageMetrics(Metrics):
         self._batches.append((took_s, len(rows), late_ms, rows[-1][ZXID], now))
 
     def count_writes(self, batch: list[Txn]) -> None:
-        """Count logged transactions by their namespaces and paths."""
-        self._tally.add(batch)
+        """Count logged writes by their namespaces and paths, with every operation of a multi."""
+        writes = self._tally.add(batch)
         if self._samples:
             now = time.monotonic()
             if now >= self._tick_began + TICK_S:
                 self._begin_tick(now)
-            self._unsampled += len(batch)
-            if self._unsampled >= self._gap:
+            self._unsampled += writes
+            if writes and self._unsampled >= self._gap:
                 self._sample(batch, now)
         if len(self._batches) >= BATCHES_MAX:
             self._count()
@@ -120,21 +119,19 @@ class StorageMetrics(Metrics):
 
     def _sample(self, batch: list[Txn], now: float) -> None:
         """Pick some of a batch's paths for the metric of the most written paths. Together, the
-        picks stand for all transactions since the previous sample."""
-        picks, offset = self._pace.picks(len(batch)), random()
-        places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
-        self._shares.picked([self._pick(batch[place]) for place in places])
+        picks stand for all writes since the previous sample."""
+        paths: list[str] = []
+        for txn in batch:
+            effects: list[Effect] = txn[EFFECTS]
+            for effect in effects:
+                kind: int = effect[KIND]
+                if kind <= CHANGED:
+                    paths.append(effect[PATH])
+        picked = evenly_picked(paths, self._pace.picks(len(paths)))
+        self._shares.picked([path_pick(shortened(path, self._depth)) for path in picked])
         self._shares.divide(self._unsampled, now)
         self._in_tick += self._unsampled
         self._unsampled, self._gap = 0, self._pace.gap(self._in_tick)
-
-    def _pick(self, txn: Txn) -> Pick:
-        effects: list[Effect] = txn[EFFECTS]
-        if effects:
-            kind, path = effects[0][:2]
-            if kind <= CHANGED:
-                return path_pick(shortened(path, self._depth))
-        return ()
 
     def tree_changed(self) -> None:
         """Record the duration of the last flush to the tree file, unless already recorded."""

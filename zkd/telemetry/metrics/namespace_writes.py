@@ -27,7 +27,9 @@ class NamespaceWrites:
     def __init__(self) -> None:
         self._sums: dict[str, Sums] = {}
 
-    def add(self, txns: list[Txn]) -> None:
+    def add(self, txns: list[Txn]) -> int:
+        """Count the creates, deletes and changes of data in `txns`, and return their number."""
+        writes = 0
         sums = self._sums
         prefix = ""
         found: Sums = []
@@ -38,6 +40,7 @@ class NamespaceWrites:
                 kind: int = effect[KIND]
                 if kind > CHANGED:
                     continue
+                writes += 1
                 path: str = effect[PATH]
                 if len(path) < 2:
                     continue
@@ -69,6 +72,7 @@ class NamespaceWrites:
                     found.append(size)
         if count:
             _note(found, count, total, least, most)
+        return writes
 
     def take(self) -> dict[str, Sums]:
         """Everything counted, by name; from here on it counts anew."""

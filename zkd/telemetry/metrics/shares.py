@@ -8,6 +8,7 @@ frequent subtree, or to no key.
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Sequence
 from random import random
@@ -24,6 +25,7 @@ PICKS_A_TICK: Final = 64
 WINDOW: Final = 256
 FREQUENT: Final = 8
 """How many of the last WINDOW picks a key needs to be frequent."""
+_SEQUENTIAL: Final = re.compile(r"[0-9]{10}(?:/|$)")
 
 Pick = tuple[str, ...]
 """A key, and the wider keys that include it, the narrowest first. Empty for a request that has no
@@ -32,13 +34,24 @@ key."""
 
 def path_pick(path: str) -> Pick:
     """A path, and the subtrees above it except the whole tree. The key of a subtree ends with a
-    slash."""
-    keys = [path] if path else []
+    slash. A sequential znode and its descendants count as the subtree of its parent."""
+    sequential = _SEQUENTIAL.search(path)
+    if sequential is None:
+        keys = [path] if path else []
+    else:
+        path = path[: path.rfind("/", 0, sequential.start())]
+        keys = [path + "/"]
     end = path.rfind("/")
     while end > 0:
         keys.append(path[: end + 1])
         end = path.rfind("/", 0, end)
     return tuple(keys)
+
+
+def evenly_picked(paths: list[str], picks: int) -> list[str]:
+    """Return `picks` evenly spaced paths, beginning at a random place."""
+    offset = int(random() * len(paths))
+    return [paths[(number * len(paths) + offset) // picks] for number in range(picks)]
 
 
 class Pace:

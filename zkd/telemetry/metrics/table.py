@@ -106,6 +106,11 @@ _HIDDEN: Final = (
     Spec("zkd_top_path_reads_rate", MetricType.GAUGE_SET, "f", "a second, now", hidden=True),
     Spec("zkd_top_path_writes_rate", MetricType.GAUGE_SET, "s", "a second, now", hidden=True),
     Spec("zkd_top_session_requests_rate", MetricType.GAUGE_SET, "f", "a second, now", hidden=True),
+    Spec("zkd_top_session_operations_rate", MetricType.GAUGE_SET, "f", "a second", hidden=True),
+    Spec("zkd_top_session_bytes_rate", MetricType.GAUGE_SET, "f", "a second", hidden=True),
+    Spec("zkd_top_session_events_rate", MetricType.GAUGE_SET, "f", "a second", hidden=True),
+    Spec("zkd_top_path_cost_rate", MetricType.GAUGE_SET, "f", "a second", hidden=True),
+    Spec("zkd_top_path_cost", MetricType.GAUGE_SET, "f", "of the costliest paths", hidden=True),
     Spec("zkd_top_user_requests_rate", MetricType.GAUGE_SET, "f", "a second, now", hidden=True),
 )
 

@@ -1,4 +1,4 @@
-"""The top lists of a server: busiest and most watched paths, chattiest sessions and users.
+"""The top lists of a server: the costliest, busiest and most watched paths, sessions and users.
 
 They are made of the metrics that the processes answer with (`Gathered.dumps()`). Requests are
 sampled under load, so their numbers are estimates. The names are the clients' own, not escaped.
@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
+
+from zkd.telemetry.metrics.cost import UNIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,27 +27,47 @@ class TopRow:
     """In the lists of an ensemble: the members that have counted it, the busiest first. Writes have
     none, because every member applies all writes."""
     subtree: bool = False
-    """Whether the row also counts paths below its own: they were cut to this depth, or none of them
-    is busy enough for the sample."""
+    """Whether the row also counts paths below its own: they were cut to this depth, they are
+    sequential, or none of them is busy enough for the sample."""
+
+
+@dataclass(frozen=True, slots=True)
+class SessionCost:
+    """The cost of a session (hexadecimal) in the last few seconds, and its parts, per second."""
+
+    name: str
+    cost: float
+    operations: float
+    bytes: float = 0.0
+    watch_events: float = 0.0
+    servers: tuple[int, ...] = ()
+    """In the lists of an ensemble: the members that have borne the cost, the most loaded first."""
 
 
 @dataclass(frozen=True, slots=True)
 class TopLists:
-    """Five lists. Each begins with what is busiest now, followed by what was busy earlier."""
+    """Each list begins with what is busiest now, followed by what was busy earlier."""
 
     reads: list[TopRow]
     writes: list[TopRow]
     watches: list[TopRow]
     sessions: list[TopRow]
     users: list[TopRow]
+    costly_paths: list[TopRow] = field(default_factory=list)
+    """These rows count cost instead of requests."""
+    costly_sessions: list[SessionCost] = field(default_factory=list)
+
+    def session_names(self) -> set[str]:
+        """The sessions that any list names."""
+        return {row.name for row in self.sessions} | {row.name for row in self.costly_sessions}
 
     def marked(self, depth: int) -> TopLists:
         """The lists with `subtree` set, if read and written paths are cut after `depth` names."""
-        reads, writes = (
+        reads, writes, costly = (
             [replace(row, subtree=row.subtree or _is_cut(row.name, depth)) for row in rows]
-            for rows in (self.reads, self.writes)
+            for rows in (self.reads, self.writes, self.costly_paths)
         )
-        return replace(self, reads=reads, writes=writes)
+        return replace(self, reads=reads, writes=writes, costly_paths=costly)
 
 
 def _is_cut(path: str, depth: int) -> bool:
@@ -55,8 +77,45 @@ def _is_cut(path: str, depth: int) -> bool:
 def top_lists(dumps: Iterable[Mapping[str, Any]], limit: int = 20) -> TopLists:
     """The top lists in the metrics of a server's processes, each of at most `limit` rows."""
     every = list(dumps)
-    names = ("path_reads", "path_writes", "path_watches", "session_requests", "user_requests")
-    return TopLists(*(_rows(every, f"zkd_top_{name}")[:limit] for name in names))
+
+    def rows(name: str) -> list[TopRow]:
+        return _rows(every, f"zkd_top_{name}")[:limit]
+
+    sessions = rows("session_requests")
+    costs = _ranked_costs(cost for dump in every for cost in _costs(dump))[:limit]
+    return TopLists(
+        rows("path_reads"), rows("path_writes"), rows("path_watches"), sessions,
+        rows("user_requests"), rows("path_cost"), costs or costs_of_requests(sessions),
+    )  # fmt: skip
+
+
+def costs_of_requests(sessions: Iterable[TopRow]) -> list[SessionCost]:
+    """The costs on a server that reports only numbers of requests, as zkd 1.1.0 does."""
+    busy = (row for row in sessions if row.per_second)
+    return [SessionCost(row.name, row.per_second, row.per_second) for row in busy]
+
+
+def _costs(dump: Mapping[str, Any]) -> Iterable[SessionCost]:
+    for name, operations in dump.get("zkd_top_session_operations_rate", {}).items():
+        size = dump["zkd_top_session_bytes_rate"][name]
+        events = dump["zkd_top_session_events_rate"][name]
+        yield SessionCost(name, operations + size / UNIT + events, operations, size, events)
+
+
+def _ranked_costs(parts: Iterable[SessionCost]) -> list[SessionCost]:
+    """One row for each session, with the sums of its parts, the costliest first."""
+    rows: dict[str, SessionCost] = {}
+    for part in sorted(parts, key=lambda part: -part.cost):
+        row = rows.get(part.name, SessionCost(part.name, 0.0, 0.0))
+        rows[part.name] = SessionCost(
+            part.name,
+            round(row.cost + part.cost, 1),
+            round(row.operations + part.operations, 1),
+            round(row.bytes + part.bytes, 1),
+            round(row.watch_events + part.watch_events, 1),
+            row.servers + part.servers,
+        )
+    return sorted(rows.values(), key=lambda row: (-row.cost, row.name))
 
 
 def joined_lists(by_server: Mapping[int, TopLists], own_id: int, limit: int) -> TopLists:
@@ -71,7 +130,15 @@ def joined_lists(by_server: Mapping[int, TopLists], own_id: int, limit: int) -> 
 
     source = by_server.get(own_id) or next(iter(by_server.values()), None)
     writes = source.writes if source else []
-    return TopLists(added("reads"), writes, added("watches"), added("sessions"), added("users"))
+    costs = _ranked_costs(
+        replace(row, servers=(sid,))
+        for sid, lists in by_server.items()
+        for row in lists.costly_sessions
+    )
+    return TopLists(
+        added("reads"), writes, added("watches"), added("sessions"), added("users"),
+        added("costly_paths"), costs[:limit],
+    )  # fmt: skip
 
 
 def _sum(parts: Sequence[tuple[int, TopRow]]) -> TopRow:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import asdict
+
 import pytest
 from rich.cells import cell_len
 
@@ -10,11 +13,13 @@ from zkd.base.errors import Reason
 from zkd.cli.top import screen
 from zkd.ops.diagnosis.figures import figures_of
 from zkd.ops.diagnosis.readings import Reading
+from zkd.ops.local import views
+from zkd.ops.local.members import Replies, checked
 from zkd.telemetry.metrics.instruments import Histogram
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.metrics.top_keys import TopKeys
 from zkd.telemetry.status.problems import Symptoms
-from zkd.telemetry.status.top import top_lists
+from zkd.telemetry.status.top import SessionCost, top_lists
 
 WRITES = "zkd_write_latency_seconds"
 
@@ -55,10 +60,34 @@ def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
     names = {f"/\x1b[2J[red]\n{'語' * 200}{n}": 5.0 for n in range(30)}
     now = reading(1, [0.1])
     now.symptoms = Symptoms(complaints=[Reason("", "\x1b[2J" * 50)] * 5)
-    now.top = top_lists([{"zkd_top_path_reads_rate": names, "zkd_top_user_requests_rate": names}])
+    kinds = "path_cost", "path_reads", "user_requests"
+    now.top = top_lists([{f"zkd_top_{kind}_rate": names for kind in kinds}])
     lines = screen(figures_of("zk", now, now, [], 0), width, height, live=True).plain.split("\n")
     assert len(lines) <= height
     assert all(cell_len(line) <= width and line.isprintable() for line in lines)
     if width >= 80:
         assert any(line.startswith(r"/\x1b[2J[red]\n") for line in lines)
         assert any("Slow requests" in line for line in lines)
+
+
+def test_the_costs_of_members_add_up_and_an_older_member_counts_requests() -> None:
+    def answer(**rates: dict[str, float]) -> dict:
+        lists = top_lists([{f"zkd_top_session_{part}_rate": rates[part] for part in rates}])
+        others = {"path_depth": 6, "connections": 1, "clients": [], "events": [], "slow": []}
+        return {"lists": json.loads(json.dumps(asdict(lists)))} | others
+
+    answers = {
+        1: answer(operations={"0x1": 1}, bytes={"0x1": 2048}, events={"0x1": 0}),
+        2: answer(operations={"0x1": 0}, bytes={"0x1": 0}, events={"0x1": 500}),
+        3: answer(requests={"0x3": 40}),
+    }
+    del answers[3]["lists"]["costly_sessions"], answers[3]["lists"]["costly_paths"]
+    now = reading(1, [0.1])
+    now.top = views.load(lambda *asked: checked(Replies(1, answers), *asked), 20).lists
+    assert now.top.costly_sessions == [
+        SessionCost("0x1", 503, 1, 2048, 500, (2, 1)),
+        SessionCost("0x3", 40, 40, 0, 0, (3,)),
+    ]
+    lines = screen(figures_of("zk", now, now, [], 0), 80, 24).plain.split("\n")
+    first = next(line for line in lines if line.startswith("0x")).split()
+    assert (first[:3], first[-2:]) == (["0x1", "@2,1", "1"], ["500", "503"])

@@ -137,7 +137,7 @@ def test_a_long_batch_is_applied_in_turns(front, clock, monkeypatch):
 
     def slowly(*arguments):
         clock.now += commits.APPLY_S * 0.6
-        apply(*arguments)
+        return apply(*arguments)
 
     monkeypatch.setattr(frontend.replica, "apply", slowly)
     front.peer.announce(*front.peer.prepare(sent(client, *[SET] * 9)))

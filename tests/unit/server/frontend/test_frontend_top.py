@@ -44,8 +44,9 @@ def tick(front: InOneProcess) -> None:
 
 
 def lists(front: InOneProcess) -> TopLists:
+    """The lists in the order of their counts. Rates depend on where a second happens to end."""
     dump: dict[str, Any] = front.frontend.queries.reply(Statistics(["metrics"]))["metrics"]
-    return top_lists([dump])
+    return top_lists([{name: dump[name] for name in dump if not name.endswith("_rate")}])
 
 
 @pytest.mark.parametrize("together", [300, 1], ids=["pipelined", "one by one"])

@@ -37,7 +37,7 @@ def top(call: Call) -> Json:
     console, load = call.console, views.load(chosen_members(call), ROWS_MAX)
     lists = load.lists
     period_ms = (call.config.path_stats_slot_capacity + 1) * call.config.path_stats_slot_duration
-    used = (row.name for row in (*lists.reads, *lists.writes))
+    used = (row.name for row in (*lists.reads, *lists.writes, *lists.costly_paths))
     visible = call.visible(used, since_ms=int(time.time() * 1000) - period_ms)
     watched = call.visible(row.name for row in lists.watches)
     is_small = console.site.views.metrics().get("znode_count", SMALL_TREE) < SMALL_TREE
@@ -53,6 +53,10 @@ def top(call: Call) -> Json:
         shown = (row for row in rows if row.name in visible)
         return [{"path": row.name, "subtree": row.subtree, **_counted(row)} for row in shown]
 
+    def client(session: str) -> Json:
+        known = load.clients.get(session, {})
+        return {"session": session, "address": known.get("address"), "user": known.get("user")}
+
     return {
         "read_paths": paths(lists.reads),
         "written_paths": paths(lists.writes),
@@ -62,13 +66,18 @@ def top(call: Call) -> Json:
             if row.name in watched
         ],
         "subtrees": subtrees[:ROWS_MAX],
-        "clients": [
+        "clients": [client(row.name) | _counted(row) for row in lists.sessions],
+        "costly_paths": paths(lists.costly_paths),
+        "costly_clients": [
             {
-                "session": row.name,
-                **{name: load.clients.get(row.name, {}).get(name) for name in ("address", "user")},
-                **_counted(row),
+                **client(row.name),
+                "per_s": row.cost,
+                "operations_per_s": row.operations,
+                "bytes_per_s": row.bytes,
+                "watch_events_per_s": row.watch_events,
+                "servers": row.servers,
             }
-            for row in lists.sessions
+            for row in lists.costly_sessions
         ],
         **member_fields(call, load.replies),
     }

@@ -80,9 +80,11 @@ def _session(session: int, row: Mapping[str, Any]) -> Json:
 
 
 def session(call: Call) -> Json:
-    """One session with the paths of its ephemeral znodes and of its watches."""
+    """One session with the paths of its ephemeral znodes and watches, and its recent requests."""
     wanted = call.hexadecimal("id")
-    connections = views.connections(chosen_members(call), [wanted], watch_paths=PATHS_MAX)
+    connections = views.connections(
+        chosen_members(call), [wanted], watch_paths=PATHS_MAX, requests=True
+    )
     row = connections.by_session.get(wanted, {})
     count, owned = call.console.frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
     described = _session(wanted, row)
@@ -94,8 +96,29 @@ def session(call: Call) -> Json:
         "ephemerals": count,
         "ephemeral_paths": [path for path in owned if path in readable],
         "watch_paths": [path for path in watched if path in visible],
+        "requests": _shown_requests(call, row["requests"]) if "requests" in row else None,
         **member_fields(call, connections.replies),
     }
+
+
+def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:
+    """The requests with only the paths that the caller may know of. The size of a request or a
+    reply reveals the size of data, so it needs the permission to read the znode."""
+    since_ms = min((request["time_ms"] for request in requests), default=0)
+    visible = call.visible((request["path"] for request in requests), since_ms=since_ms) - {""}
+    readable = call.visible(visible, readable=True)
+    return [
+        {
+            **{name: request[name] for name in ("time_ms", "op", "operations")},
+            "operation": op_name(request["op"]),
+            "path": request["path"] if request["path"] in visible else None,
+            **{
+                name: request[name] if request["path"] in readable else None
+                for name in ("request_bytes", "reply_bytes")
+            },
+        }
+        for request in requests
+    ]
 
 
 def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None:

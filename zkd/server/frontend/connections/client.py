@@ -25,7 +25,7 @@ from zkd.server.frontend.connections.states import (
 )
 from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.grant import AppliedZxid, Grant
-from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.counters import Charges, Counters
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.telemetry.logs import Log
 from zkd.tree.clickhouse.codes import known_code
@@ -80,8 +80,8 @@ class ClientConnection:
         "login", "login_ends", "missing_bytes", "multi_read_max", "muted", "number", "out",
         "password", "pending", "pending_bytes", "read_only", "received", "reported", "resume_at",
         "secure", "seen_zxid", "sent", "session", "session_state", "skipped_bytes", "started",
-        "state", "timed", "timeout_ms", "transport", "trusted", "waited_ms", "watching", "withheld",
-        "write_paused", "yielded",
+        "state", "timed", "timeout_ms", "transport", "trusted", "usage", "waited_ms", "watching",
+        "withheld", "write_paused", "yielded",
     )  # fmt: skip
 
     def __init__(self, context: ClientContext) -> None:
@@ -169,6 +169,7 @@ class ClientConnection:
         """Whether replies are held back until the leader renews the session's lease."""
         self.waited_ms = 0.0
         """The time that the request now being answered has waited for the peer, for statistics."""
+        self.usage = Charges(0)
         self.reset_statistics()
 
     @property

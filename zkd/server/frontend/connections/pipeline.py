@@ -43,6 +43,7 @@ from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.reading.cache import may_be_prepared
 from zkd.server.frontend.reading.reads import ESTIMATE_MAX, Reads
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.reporting.request_metrics import path_of
 from zkd.server.frontend.writing.resumption import PING_AFTER_S
@@ -105,6 +106,7 @@ class Pipeline:
         self._writes = writes
         self._reporters = reporters
         self._counters = reporters.counters
+        self._costs: Costs = reporters.costs
         self._grant_lapsed = grant_lapsed
         self._act_for = act_for
         self._intake = intake
@@ -209,6 +211,7 @@ class Pipeline:
         prepared = cache.young
         applied = self._replica.applied
         out = client.out
+        costs = self._costs
         ready: BytesWriter | None = None
         pending = client.pending
         frame_max = self._frame_max
@@ -249,6 +252,7 @@ class Pipeline:
                     ready = BytesWriter()
                 last = pos
                 room -= len(body)
+                costs.read(client, frame, len(body))
             else:
                 slow += 1
                 if ready is not None:

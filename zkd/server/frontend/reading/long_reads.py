@@ -22,6 +22,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal
 
@@ -79,6 +80,7 @@ class LongReads:
         self._clients = clients
         self._replica = replica
         self._counters = reporters.counters
+        self._costs: Costs = reporters.costs
         self._slow_requests = reporters.slow_requests
         self._traces = reporters.traces
         self._ended = ended
@@ -144,6 +146,8 @@ class LongReads:
         client.sent += 1
         client.record_reply(read.xid, read.zxid, (monotonic() - read.began) * 1000)
         self._counters.reply_sizes.append(size)
+        if not read.is_stream:  # a stream charges each of its operations
+            self._costs.read_path(client, read.op, read.path, len(body))
         if self._counters.tracing:
             reply = (read.zxid, err, size)
             self._traces.answered(client, read.xid, read.op, read.path, read.began, reply)

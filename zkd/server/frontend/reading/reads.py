@@ -33,6 +33,7 @@ from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reading.streams import Streams
 from zkd.server.frontend.reading.tree_view import NAME_BYTES, is_leaf
 from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.counters import Tally
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.telemetry.audit.events import READS
@@ -102,6 +103,7 @@ class Reads:
         self._long_reads = long_reads
         self._streams = Streams(replica, long_reads)
         self._reporters = reporters
+        self._costs: Costs = reporters.costs
         self._audit = reporters.audit
         answers: dict[int, Answer] = {
             Op.EXISTS: self._exists,
@@ -161,6 +163,7 @@ class Reads:
             client.reply(xid, Err.MARSHALLING_ERROR)
         except DEFECTS as defect:
             client.fail(defect)
+        self._costs.handled(client, op, frame)
 
     def _report_denied(self, client: ClientConnection, op: int, path: str) -> None:
         """Count and audit a read that an ACL has forbidden."""
@@ -581,6 +584,7 @@ class Reads:
             if code or self._audit is not None:
                 results.append((op, path, code))
             size += len(parts[-1])
+            self._costs.read_path(client, Op.MULTI_READ, path, len(parts[-1]))
             if 0 < bytes_max < size:
                 return b""
         parts.append(replies.MULTI_END)
@@ -593,13 +597,16 @@ class Reads:
         try:
             for count, (op, path, kind) in enumerate(_reads_of(frame, CLICKHOUSE_READS), 1):
                 self._check_count(client, count)
-                code, failed = 0, b""
+                code, failed, size = 0, b"", 0
                 try:
-                    yield from self._streamed_part(client, tree, op, path or "/", kind)
+                    for piece in self._streamed_part(client, tree, op, path or "/", kind):
+                        size += len(piece)
+                        yield piece
                 except ClientRefusal as refusal:
                     code, failed = refusal.err, self._failed_part(client, op, refusal)
                 if reports:
                     self._report_part(client, op, path, code)
+                    self._costs.read_path(client, Op.MULTI_READ, path, size + len(failed))
                 if failed:
                     yield failed
         except (Malformed, UnicodeError) as error:

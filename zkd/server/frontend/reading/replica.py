@@ -103,15 +103,21 @@ class Replica:
 
     # -- applying ------------------------------------------------------------------------------
 
-    def apply(self, zxid: int, effects: list[fx.Effect]) -> None:
-        """Install one committed transaction and queue the events that it fires."""
+    def apply(self, zxid: int, effects: list[fx.Effect]) -> list[tuple[str, int]]:
+        """Install one committed transaction and queue the events that it fires. Return the path and
+        the number of events of each change that has fired any."""
         view = self.view
         watched = self.watches.count > 0
+        fired: list[tuple[str, int]] = []
         for effect in effects:
             if watched:
+                before = self.events
                 self._fire(zxid, effect)
+                if self.events != before:
+                    fired.append((effect[fx.PATH], self.events - before))
             view.install(zxid, effect)
         self._applied.zxid = zxid
+        return fired
 
     def _fire(self, zxid: int, effect: fx.Effect) -> None:
         """Queue the watch events of an effect. Call this before the effect is applied."""

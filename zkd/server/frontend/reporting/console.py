@@ -17,6 +17,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.slow_requests import SlowRequestLog
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.telemetry.status.connections import user_in
@@ -47,6 +48,7 @@ class ConsoleQueries:
         replica: Replica,
         writes: WriteQueue,
         slow_requests: SlowRequestLog,
+        costs: Costs,
     ) -> None:
         self._name = name
         self._auth = auth
@@ -54,6 +56,7 @@ class ConsoleQueries:
         self._grant = grant
         self._replica = replica
         self._writes = writes
+        self._costs = costs
         self._handlers: dict[type, Callable[..., Any]] = {
             queries.LastApplied: lambda: replica.applied,
             queries.Znodes: self._znodes,
@@ -62,6 +65,7 @@ class ConsoleQueries:
             queries.SessionConnections: self._sessions,
             queries.SessionCount: lambda: len(clients.sessions),
             queries.WatchPaths: self._watch_paths,
+            queries.RecentRequests: self._recent_requests,
             queries.Ephemerals: self._ephemerals,
             queries.SlowRequests: lambda: list(slow_requests.last),
             queries.CloseSession: self._close_session,
@@ -144,6 +148,10 @@ class ConsoleQueries:
     def _watch_paths(self, session: int, limit: int) -> list[str]:
         client = self._clients.sessions.get(session)
         return [] if client is None else self._replica.watches.some_paths_of(client, limit)
+
+    def _recent_requests(self, session: int) -> list[dict[str, Any]]:
+        client = self._clients.sessions.get(session)
+        return [] if client is None else self._costs.recent(client)
 
     def _ephemerals(self, session: int, limit: int) -> tuple[int, list[str]]:
         paths = self._replica.view.ephemerals(session)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from time import monotonic
-from typing import Final
+from typing import Any, Final
 
 from zkd.base.jute.names import LOCAL_OPS
 from zkd.telemetry.metrics.registry import Metrics
@@ -17,6 +18,23 @@ class Tally:
 
     def __init__(self) -> None:
         self.count = 0
+
+
+class Charges:
+    """What a session has cost in one period (costs.py). Each connection has one."""
+
+    __slots__ = ("events", "followed", "operations", "recent", "session", "size")
+
+    def __init__(self, session: int) -> None:
+        self.session = session
+        self.operations = 0
+        self.size = 0
+        """The bytes of requests and replies."""
+        self.events = 0
+        self.recent: deque[Any] | None = None
+        """The connection's recent requests, once the console has asked for them."""
+        self.followed = 0
+        """The number of further requests that enter `recent` even if they are not sampled."""
 
 
 class Counters:

@@ -16,6 +16,7 @@ from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.audit import Audit, open_audit
 from zkd.server.frontend.reporting.callers import CallerReports
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.counters import CommitMetrics, Counters
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.request_metrics import RequestMetrics
@@ -53,6 +54,7 @@ class Reporters:
         self.request_metrics = RequestMetrics(
             config, log, registry, counters, auth, clients, replica
         )
+        self.costs: Costs = Costs(config, registry)
         self.slow_requests = SlowRequestLog(log, loop, to_peer, gather)
         self.traces = Traces(config, loop, counters, auth, registry, lambda: callers.admin)
         self.malformed = MalformedRequests(log)
@@ -85,6 +87,7 @@ class Reporters:
         """Update the metrics and the trace budget. This periodic call is `late_s` overdue, and the
         most advanced front-end is `lag` transactions ahead of this one."""
         self.request_metrics.tick(late_s)
+        self.costs.tick(now)
         self.traces.tick(now)
         self.metrics.tick(late_s, lag)
         self.commit_metrics.tick(self._to_peer.in_flight, self._clients.queue_lengths())

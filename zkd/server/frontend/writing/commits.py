@@ -26,6 +26,7 @@ from zkd.server.frontend.connections.states import Deferred, Forwarded
 from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.counters import CommitMetrics, Counters
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.writing.from_peer import FromPeer
@@ -82,6 +83,7 @@ class Commits:
         self._pipeline = pipeline
         self._handshakes = handshakes
         self._reporters = reporters
+        self._costs: Costs = reporters.costs
         self._counters: Counters = reporters.counters
         self._writers: dict[bytes, ClientConnection] = reporters.callers.writers
         self._now = 0.0
@@ -176,7 +178,8 @@ class Commits:
             client = self._clients.connections.get(txn[CONN])
             if client is not None:
                 self._pipeline.finish_reads(client)
-        self._replica.apply(txn[ZXID], effects)
+        for path, events in self._replica.apply(txn[ZXID], effects):
+            self._costs.fired(txn, path, events)
         if client is not None and client.pending:
             try:
                 self._complete(client, txn)
@@ -253,6 +256,7 @@ class Commits:
         else:
             reply = replies.of_write(op, request.xid, txn, settings, client.is_clickhouse)
         client.out.append(reply)
+        self._costs.wrote(client, request, txn, reply)
         counters.reply_sizes.append(len(reply) - 4)
         if err == Err.NO_AUTH:
             self._reporters.metrics.denied.add(OP_LABELS.get(op, "NA"))
@@ -335,6 +339,7 @@ class Commits:
         request = client.pop_forwarded()
         assert request.xid == xid
         self._writes.finish(request)
+        self._costs.count(client, 1, 0)
         client.last_op = last_op
         client.waited_ms = (monotonic() - request.arrived) * 1000
         return request

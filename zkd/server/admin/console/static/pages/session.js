@@ -1,7 +1,7 @@
-// One session: its connection, ephemeral znodes and watches, and the button that closes it.
+// One session: its connection, recent requests, ephemeral znodes and watches, and the button that closes it.
 
 import { send } from "../lib/api.js";
-import { count, dateAndClock, MISSING, milliseconds, plural } from "../lib/format.js";
+import { bytes, count, dateAndClock, MISSING, milliseconds, moment, plural } from "../lib/format.js";
 import { html, useState } from "../lib/libraries.js";
 import { useLoad } from "../lib/load.js";
 import { link } from "../lib/router.js";
@@ -10,6 +10,7 @@ import { Card, Facts, Notice, Page } from "../parts/layout.js";
 import { Client, PathLink } from "../parts/links.js";
 import { Silent } from "../parts/silent.js";
 import { Empty, Loaded } from "../parts/states.js";
+import { Table } from "../parts/table.js";
 import { Text, visible } from "../parts/text.js";
 
 // The id comes from the address and becomes a part of a route, so it must be nothing but an id.
@@ -22,6 +23,29 @@ function Paths({ title, paths, total, none }) {
         paths?.length
           ? html`<ul class="paths">${paths.map((path) => html`<li key=${path}><${PathLink} path=${path} /></li>`)}</ul>`
           : html`<p class="muted padded">${total > 0 ? "You may not see their paths." : none}</p>`
+      }
+    <//>
+  `;
+}
+
+const REQUEST_COLUMNS = [
+  { title: "Time", cell: ({ time_ms }) => moment(time_ms) },
+  {
+    title: "Operation",
+    cell: ({ operation, operations }) => (operations > 1 ? `${operation} of ${count(operations)}` : operation),
+  },
+  { title: "Path", kind: "wide free", cell: ({ path }) => (path ? html`<${PathLink} path=${path} />` : MISSING) },
+  { title: "Request", kind: "number", cell: ({ request_bytes }) => bytes(request_bytes) },
+  { title: "Reply", kind: "number", cell: ({ reply_bytes }) => bytes(reply_bytes) },
+];
+
+function Requests({ requests }) {
+  return html`
+    <${Card} title="Recent requests" about="sampled under load; only the paths and sizes that you may see">
+      ${
+        requests.length
+          ? html`<${Table} label="Recent requests" columns=${REQUEST_COLUMNS} rows=${requests} />`
+          : html`<p class="muted padded">None recorded. The client's next requests will appear here.</p>`
       }
     <//>
   `;
@@ -64,6 +88,7 @@ function Details({ session }) {
       <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches}
         none=${session.connected ? "None." : "Unknown without a connection."} />
     </div>
+    ${session.requests && html`<${Requests} requests=${session.requests} />`}
   `;
 }
 

@@ -1,4 +1,4 @@
-// The busiest paths and clients, the most watched paths and the largest subtrees.
+// The costliest and busiest paths and clients, the most watched paths and the largest subtrees.
 
 import { bytes, count, rate } from "../lib/format.js";
 import { html, useState } from "../lib/libraries.js";
@@ -10,7 +10,7 @@ import { Silent } from "../parts/silent.js";
 import { Loaded } from "../parts/states.js";
 
 const FEW = 5;
-const BELOW = "Includes paths below this one that are deeper than pathStats.maxDepth, or too rare for the sample.";
+const BELOW = "Includes paths below this one that are sequential, deeper than pathStats.maxDepth, or rarely sampled.";
 const path = (entry) =>
   html`
     <${PathLink} path=${entry.path} />${entry.subtree && html` <span class="muted" title=${BELOW}>and below</span>`}
@@ -25,6 +25,23 @@ const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(ent
 const size = (entry) =>
   html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
 const LISTS = [
+  {
+    field: "costly_clients",
+    title: "Clients by cost",
+    name: client,
+    note: (entry) =>
+      `${rate(entry.operations_per_s)} operations · ${bytes(Math.round(entry.bytes_per_s))} · ` +
+      `${rate(entry.watch_events_per_s)} watch events`,
+    none: "No recent requests.",
+    ...perSecond,
+  },
+  {
+    field: "costly_paths",
+    title: "Paths by cost",
+    name: path,
+    none: "No recent load on paths that you may see.",
+    ...perSecond,
+  },
   {
     field: "read_paths",
     title: "Most read",
@@ -49,14 +66,6 @@ const LISTS = [
     value: (entry) => count(entry.watches),
   },
   {
-    field: "clients",
-    title: "Busiest clients",
-    name: client,
-    none: "No recent requests.",
-    ...perSecond,
-    about: "requests per second",
-  },
-  {
     field: "subtrees",
     title: "Largest subtrees",
     name: path,
@@ -70,12 +79,14 @@ const LISTS = [
 /** The entries of a list, without those that would read 0. */
 const ranked = ({ field, by }, data) => (data[field] ?? []).filter((entry) => rate(entry[by]) !== "0");
 
-function Ranking({ list: { field, title, about, name, value, by, none }, entries, standalone }) {
+function Ranking({ list: { field, title, about, name, note, value, by, none }, entries, standalone }) {
   const [all, setAll] = useState(false);
   const most = Math.max(...entries.map((entry) => entry[by]));
   const line = (entry) => html`
     <li key=${entry.path ?? entry.session}>
-      <span>${name(entry)}${!standalone && servers(entry.servers)}</span>
+      <span>
+        ${name(entry)}${!standalone && servers(entry.servers)}${note && html`<div class="note">${note(entry)}</div>`}
+      </span>
       <b>${value(entry)}</b>
       <${Bar} share=${entry[by] / most} />
     </li>
@@ -106,7 +117,7 @@ export function Top({ parameters: { members } }) {
         html`<${Ranking} key=${list.field} list=${list} entries=${ranked(list, data)} standalone=${data.standalone} />`,
     );
   return html`
-    <${Page} title="Top lists" about="Where the load comes from. Rates are estimated from sampled requests."
+    <${Page} title="Top lists" about="An operation, a KiB and a watch event each cost 1. The rates of paths are estimates."
       actions=${html`<${Scope} data=${result.data} members=${members} />`}>
       <${Silent} members=${result.data?.silent_members} />
       <${Loaded} result=${result}>${(data) => html`<div class="halves">${lists(data)}</div>`}<//>
