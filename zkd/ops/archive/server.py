@@ -145,16 +145,19 @@ class ServerTimeline(Timeline):
 
     def pieces(self) -> list[ZxidSpan]:
         with self._explained():
-            after = min(self.log.meta().purged_to, self.committed)
-            if self.files and after > max(file.last for file in self.files):
+            purged_to = self.log.meta().purged_to
+            if self.files and purged_to > max(file.last for file in self.files):
                 self.list_again(self.store.names())  # the server may have moved rows into a segment
+            # A snapshot that was taken after the opening proves that more of the log is committed.
+            upto = max([self.committed, *(snapshot.zxid for snapshot in self.snapshots)])
+            after = min(purged_to, upto)
             self._probe(after)
             logged = []
             for damage in sorted(self.damage):
                 if damage.after > after:
                     logged.append(self._logged_span(after, damage.after))
                 after = max(after, damage.upto)
-            return [*super().pieces(), *logged, self._logged_span(after, self.committed)]
+            return [*super().pieces(), *logged, self._logged_span(after, upto)]
 
     def _probe(self, purged_to: int) -> None:
         """Look for damage wherever the files stop, because damage may be the reason. Reading the

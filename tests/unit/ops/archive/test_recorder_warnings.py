@@ -86,3 +86,20 @@ def test_a_new_recorder_reports_no_need_before_it_has_read_the_history(recorded)
     assert recorded.recorder.needed_above is None
     recorded.work()
     assert recorded.recorder.needed_above == recorded.machine.version.zxid
+
+
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_writes_during_a_snapshot_are_a_gap_only_if_purged(recorded, monkeypatch, is_purged):
+    machine = recorded.machine
+
+    def refresh_tree_file(_):
+        machine.write(recorded.clock, 2)
+        if is_purged:
+            machine.purge()
+        machine.write(recorded.clock)
+        machine.flush()
+
+    monkeypatch.setattr("zkd.server.admin.history.refresh_tree_file", refresh_tree_file)
+    monkeypatch.setattr(recording, "needs_snapshot", lambda *_: True)
+    assert list(recorded.work()) == ["history.short"] * is_purged
+    assert recorded.log.info.call_args.kwargs["zxid"] == "0x5"
