@@ -130,6 +130,8 @@ class Duplicates:
         self._loop = loop
         self._port = port
         self._my_id = settings.my_id
+        self._dial_s = settings.connect_timeout_s + settings.handshake_timeout_s
+        """The longest time from a server's attempt to connect until the end of the handshake."""
         self.replacements: defaultdict[int, Replacements] = defaultdict(Replacements)
         """The recent reconnections of each member, by server ID."""
 
@@ -161,7 +163,7 @@ class Duplicates:
             two = min(fits) < EXACT  # otherwise one server has both addresses
             if two and await old.works() and peer.connection is old:
                 stays = old if fits[0] > fits[1] else new
-                if replacements.due(self._loop.time()):
+                if not self._may_be_late(peer, old, new) and replacements.due(self._loop.time()):
                     await self._name_both(peer, old, new, stays)
         finally:
             replacements.checking = False
@@ -172,6 +174,16 @@ class Duplicates:
         else:  # this server connects back to a lower ID, even if `new` has ended
             self._port.welcome(peer, new, initial)
             new.stop_waiting()
+
+    def _may_be_late(
+        self, peer: ElectionPeer, old: ElectionConnection, new: ElectionConnection
+    ) -> bool:
+        """Whether one server may have begun `new` before this server reached it with `old`. The
+        hosts prove nothing then: behind a NAT, a server connects from another address than the one
+        that it is reached at. A second server keeps connecting, and is reported later."""
+        is_dialed = peer.sid < self._my_id
+        is_recent = self._loop.time() - old.settled_at < self._dial_s
+        return is_dialed and is_recent and old.address[1] == new.address[1]
 
     async def _fit(self, sid: int, connection: ElectionConnection) -> int:
         return await fit(connection.address, self._port.addresses(sid))

@@ -161,6 +161,31 @@ def test_a_server_that_comes_again_from_its_address_is_not_doubted(
     assert duplicates(capfd.readouterr().err) == []
 
 
+@pytest.mark.parametrize(("age_s", "is_named"), [(3, False), (1000, True)])
+def test_a_late_connection_from_another_interface_is_no_second_server(
+    on_loop: OnLoop, capfd: pytest.CaptureFixture[str], age_s: int, is_named: bool
+) -> None:
+    """Server 1 listens on 127.0.0.2, and connects from 127.0.0.1."""
+
+    async def work() -> None:
+        async with Group((1, 2)) as group:
+            group.members[1] = [("127.0.0.2", free_port("127.0.0.2"))]
+            await group.start(1)
+            two = await group.start(2, handshake_timeout_s=100.0)
+            two.send(1, b"vote")
+            await until(lambda: group.events[1].of(2))
+            kept = two._peers[1].connection
+            kept.settled_at -= age_s
+            late = await Raw.connect(two.listening[0][1])
+            late.writer.write(encode_initial(1, group.members[1], many=False))
+            assert await late.ended()
+            await late.close()
+            assert two._peers[1].connection is kept
+
+    on_loop(work())
+    assert bool(duplicates(capfd.readouterr().err)) == is_named
+
+
 def test_a_server_that_reaches_itself_says_which_address_is_wrong(
     on_loop: OnLoop, capfd: pytest.CaptureFixture[str]
 ) -> None:
