@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from kazoo.client import KazooClient
 
-from tests.harness import wire
+from tests.harness import alarms, wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
 from tests.harness.ensemble import APACHE, ZKD, Ensemble, configured
 from tests.harness.errors import codes_in
@@ -172,6 +172,21 @@ def test_the_way_back_has_what_another_member_acknowledged_last(
     ensemble.client(sid).create("/acknowledged")
     assert main(["snapshot", str(configured(ensemble, sid)), "--output", str(output)]) == 0
     assert "/acknowledged" in paths(output)
+
+
+def test_a_restore_and_quotas_leave_no_refused_write(ensemble: Ensemble) -> None:
+    one, client = ensemble.servers[1], ensemble.client(1)
+    before = client.exists(client.create("/unrefused")).czxid
+    assert restore(one, snapshot(one)).status == 200
+    limited = [client.create(f"/unrefused/{name}") for name in "ab"]
+    for command in (["setquota", "-n", "9"], ["delquota"]):
+        for path in limited:
+            assert main(["shell", "-s", one.hosts, *command, path]) == 0
+    transaction = client.transaction()
+    transaction.delete("/absent")
+    transaction.commit()
+    until(lambda: alarms.refused_writes(one.data_dir, before))
+    assert alarms.refused_writes(one.data_dir, before, [client.client_id[0]]) == []
 
 
 def paths(taken: Path) -> set[str]:

@@ -126,5 +126,8 @@ def _make_parents(client: Client, path: str) -> None:
     node = ROOT
     for name in path.split("/")[1:] if path != "/" else []:
         node += "/" + name
+        with ignoring(Err.NO_AUTH):
+            if client.exists(node) is not None:  # a refused create would stay in the log
+                continue
         with ignoring(Err.NODE_EXISTS):
             client.create(node, None, WORLD_ALL, CreateMode.PERSISTENT)

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from zkd.base import budget
 from zkd.base.errors import NO_SPACE_MEND, OperatorError
-from zkd.base.jute.codec import int_, string
+from zkd.base.jute.messages import join_multi
 from zkd.base.jute.protocol import NO_SPACE, Err, Op
 from zkd.base.system import rights
 from zkd.base.units import plural
@@ -155,9 +155,9 @@ class RestoreSession(TrustedSession):
 
     def _prove(self, again: str) -> None:
         """Check that the leader knows REWRITE. Apache ZooKeeper does not answer an unknown request,
-        so a request follows that it refuses: to delete the root."""
+        so a write follows that every leader accepts and that changes nothing: an empty multi."""
         self.request(Op.REWRITE, b"")
-        self.request(Op.DELETE, string("/") + int_(-1))
+        self.request(Op.MULTI, join_multi([]))
         (first, _), _ = self.reply(), self.reply()
         if first:
             move = "move the leadership to a server with this version (`zkd leader move N`)"
