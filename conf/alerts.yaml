@@ -48,7 +48,10 @@ groups:
       - alert: ZkdLeaderFlaps
         # Only the winner counts an election, so a flapping follower does not add to the sum.
         # increase() extrapolates: 3.5 separates three from four.
-        expr: sum by (job, env, ensemble) (increase(leader_unavailable_time_count[1h])) > 3.5
+        # The second term is for versions without zkd_failovers_total, and includes handovers.
+        expr: |-
+          sum by (job, env, ensemble) (
+            increase(zkd_failovers_total[1h]) or increase(leader_unavailable_time_count[1h])) > 3.5
         labels: {severity: critical}
         annotations:
           summary: "ensemble {{ $labels.ensemble }} has elected a leader more than three times in an hour"

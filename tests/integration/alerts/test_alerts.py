@@ -57,7 +57,9 @@ CASES: dict[str, tuple[Series, Series]] = {
         {"zkd_leaderless_seconds_total": "0+30xN", "zkd_accepting_writes": "0x59 1", **SERVES},
     ),
     "ZkdMemberDown": pair("up", "1x54 0xN", "1x57 0xN", **SERVES),
-    "ZkdLeaderFlaps": pair("leader_unavailable_time_count", FOUR, THREE, looking_count="0+1xN"),
+    "ZkdLeaderFlaps": pair(
+        "zkd_failovers_total", FOUR, THREE, leader_unavailable_time_count="0+1xN"
+    ),
     "ZkdFollowerLags": pair('zkd_follower_lag_txns{sid="2"}', "10001xN", "10000xN"),
     "ZkdRestarted": pair('zkd_process_starts_total{process="peer"}', "1x50 2xN", "1x30 2xN"),
     "ZkdProcessesRestart": (
@@ -171,6 +173,8 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     expected = [(name, alert) for name in CASES for alert in (name, *ALSO.get(name, ()))]
     ensembles["no list"] = {"zkd_revocation_list_misses_total": "0x50 1xN"}
     expected.append(("no list", "ZkdRevocationList"))
+    ensembles["1.1.0"] = {"leader_unavailable_time_count": FOUR}
+    expected.append(("1.1.0", "ZkdLeaderFlaps"))
     ensembles["older"] = {"zkd_leaderless_seconds_total": "0+30xN", "up": "1xN"}
     promtool(tmp_path, ensembles, firing([*expected, ("older", "ZkdNoLeader")]))
 

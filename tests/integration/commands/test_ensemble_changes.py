@@ -168,6 +168,7 @@ def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
         found.spawn(4)
         server = found.servers[4]
         until(lambda: "epoch_conflict" in codes_in(run_zkd("status", server.hosts, "--json")[1]))
+        until(lambda: "member.cannot_follow" in server.log.read_text())
         tries = "learner.connected"
         led = found.servers[found.leader()]
         known = led.log.read_text().count(tries)

@@ -56,7 +56,9 @@ def test_members_count_their_elections_proposals_and_commits() -> None:
             assert told.get("observer_master_id") == master
         ensemble.kill(leader)
         second = until(lambda: {s for s, what in ensemble.modes().items() if what == "leader"})
-        assert int(number(ensemble.servers[second.pop()], "looking_count")) == 1
+        (winner,) = second
+        assert int(number(ensemble.servers[winner], "looking_count")) == 1
+        assert grown(winner, "zkd_failovers_total") == 1
 
 
 @pytest.mark.slow("repetitions")

@@ -132,6 +132,8 @@ _OWN: Final = (
          "duration of flushes to the tree database"),
     Spec("zkd_election_seconds", MetricType.HISTOGRAM, "p",
          "time from the loss of a leader until there is a new leader"),
+    Spec("zkd_failovers_total", MetricType.COUNTER, "p",
+         "elections that this server won, and handovers that its stalled disk forced"),
     Spec("zkd_ephemerals_created_total", MetricType.COUNTER, "p", "ephemeral znodes created"),
     Spec("zkd_ephemerals_deleted_total", MetricType.COUNTER, "p", "ephemeral znodes deleted"),
     Spec("zkd_watch_events_total", MetricType.COUNTER, "f", "watch events sent"),

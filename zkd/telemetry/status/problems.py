@@ -402,7 +402,18 @@ def _count(seen: Symptoms, event: str, within_s: int) -> int:
     """Count the events of one name in the last seconds."""
     since_ms = seen.time_ms - within_s * 1000
     return sum(
-        entry.count for entry in seen.events if entry.event == event and entry.until_ms >= since_ms
+        entry.count
+        for entry in seen.events
+        if entry.event == event and entry.until_ms >= since_ms and not _is_routine(entry)
+    )
+
+
+def _is_routine(entry: TimelineEvent) -> bool:
+    """Whether a member has taken a role without a sign that a leader has failed. An observer also
+    loses its role when the member that feeds it restarts."""
+    return entry.event == "election.finished" and (
+        entry.fields.get("after") in ("start", "handover")
+        or entry.fields.get("role") == "observing"
     )
 
 

@@ -109,8 +109,8 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     below = o.LeaderBelow(3, 1, accepted=5, current=5)
     follows, looks = (o.RoleChanged(ServerState.FOLLOWING, 3), o.RoleChanged(ServerState.LOOKING))
     assert not refusal.role_changed(follows)
-    for _ in range(3):
-        refusal.report(below)
+    for now in (0, 1000, 2000):
+        refusal.report(below, now)
         assert refusal.role_changed(looks)
         assert refusal.role_changed(follows)
         assert not refusal.repeats, "what happens now is not known yet"
@@ -119,10 +119,25 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     assert "`zkd init CONFIG --myid 1 --empty`" in refusal.reason.text
     assert not refusal.role_changed(looks), "for another reason"
     assert refusal.reason.code == ""
-    refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4))
+    for now in (3000, 4000):
+        refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4), now)
     assert "zkd leader move" in refusal.reason.text
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
+
+
+def test_deposed_leaders_cause_no_error_and_no_advice_to_empty_the_server(
+    server: Server, capfd: pytest.CaptureFixture[str]
+) -> None:
+    conflict = server.peer.lifecycle.conflict
+    for leader, now in ((3, 0.0), (3, 0.01), (2, 1000.0)):
+        conflict.report(o.LeaderBelow(leader, 4, accepted=5, current=5), now)
+        assert conflict.reason.code == "epoch_conflict"
+        assert_facts(conflict.reason.text, "epoch 5", f"server {leader}", "epoch 4")
+        assert "--empty" not in conflict.reason.text
+    log = capfd.readouterr().err
+    assert "member.cannot_follow" not in log
+    assert "--empty" not in log
 
 
 def test_storage_hears_what_transfers_need_until_the_role_ends(server: Server) -> None:

@@ -29,8 +29,8 @@ def codes(symptoms: Symptoms) -> list[str]:
     return [one.code for one in found]
 
 
-def event(name: str, age_s: int, count: int = 1) -> TimelineEvent:
-    return TimelineEvent(0, "", "", "", {}, event=name, count=count, until_ms=-1000 * age_s)
+def event(name: str, age_s: int, count: int = 1, **fields: str) -> TimelineEvent:
+    return TimelineEvent(0, "", "", "", fields, event=name, count=count, until_ms=-1000 * age_s)
 
 
 def member(sid: int, **more: object) -> dict[str, object]:
@@ -60,6 +60,21 @@ def test_a_rule_without_its_reading_says_nothing() -> None:
     assert (
         codes(Symptoms(metrics={"open_file_descriptor_count": 9, "zkd_memory_used_bytes": 9})) == []
     )
+
+
+@pytest.mark.parametrize(
+    ("role", "after", "expected"),
+    [
+        ("following", "election", ["leader_flaps"]),
+        ("leading", "election", ["leader_flaps"]),
+        ("leading", "handover", []),
+        ("following", "start", []),
+        ("observing", "election", []),
+    ],
+)
+def test_only_lost_leaders_count_as_elections(role: str, after: str, expected: list[str]) -> None:
+    finished = event("election.finished", 10, 4, role=role, after=after)
+    assert codes(Symptoms(events=[finished])) == expected
 
 
 def test_problems_come_worst_first() -> None:

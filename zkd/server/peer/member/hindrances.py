@@ -168,30 +168,42 @@ def _numbers(sids: Iterable[int]) -> str:
 
 class EpochConflict:
     """Reports that this server cannot follow, because it has accepted an epoch above the leader's.
-    The Zab core retries after every election, but the conflict is logged only once."""
+    The Zab core retries after every election, but the conflict is logged only once.
 
-    def __init__(self, log: Log, config: Config) -> None:
+    A deposed leader states its old epoch for up to syncLimit. The error and its remedy therefore
+    wait until the same leader has stated the same epoch for longer."""
+
+    def __init__(self, log: Log, config: Config, sync_s: float) -> None:
         self._log = log
+        self._sync_s = sync_s
         self._config = config
-        self._logged: LeaderBelow | None = None
-        """The last logged report of a leader with too low an epoch; None once that is over."""
+        self._below: LeaderBelow | None = None
+        """The last report of a leader with too low an epoch; None once that is over."""
+        self._lasting_at = 0.0
+        self._is_lasting = False
         self.repeats = False
         """Whether this attempt to follow has failed because the leader's epoch is too low."""
 
     @property
     def reason(self) -> Reason:
         """Why the leader's epoch is too low to follow, and the remedy; otherwise empty."""
-        if self._logged is None:
+        if self._below is None:
             return NO_REASON
-        text = f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
+        text = self._why(self._below)
+        if self._is_lasting:
+            text += f". {self._remedy(self._below, 'CONFIG')}"
         return Reason("epoch_conflict", text)
 
-    def report(self, output: LeaderBelow) -> None:
+    def report(self, output: LeaderBelow, now: float) -> None:
         """Log that the leader's epoch is below this server's, unless that was just logged."""
         self.repeats = True
-        if output == self._logged:
+        if output != self._below:
+            self._below, self._is_lasting = output, False
+            self._lasting_at = now + self._sync_s
+            self._log.warning("quorum.warning", what=self._why(output))
+        if self._is_lasting or now <= self._lasting_at:
             return
-        self._logged = output
+        self._is_lasting = True
         self._log.error(
             "member.cannot_follow",
             reason=self._why(output),
@@ -202,23 +214,23 @@ class EpochConflict:
         """Return True if a role change is only a retry with the leader whose epoch was too low."""
         if output.role is not ServerState.LOOKING:
             self.repeats = False
-            if self._logged is not None and output.leader != self._logged.leader:
-                self._logged = None
-            return self._logged is not None
+            if self._below is not None and output.leader != self._below.leader:
+                self._below = None
+            return self._below is not None
         repeated, self.repeats = self.repeats, False
         if not repeated:
-            self._logged = None
+            self._below = None
         return repeated
 
     def clear(self) -> None:
         """Forget that a leader's epoch was too low, because this server serves again."""
-        self._logged = None
+        self._below = None
         self.repeats = False
 
     def _why(self, below: LeaderBelow) -> str:
         own = self._config.my_id
         leads = f"server {below.leader} is the leader in epoch {below.epoch}"
-        if below.current > below.epoch:
+        if below.current > below.epoch and self._is_lasting:
             return (
                 f"server {own} has data from epoch {below.current}, but {leads}: either the data "
                 "belongs to another ensemble, or the other servers have lost their data"

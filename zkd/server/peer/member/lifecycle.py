@@ -25,6 +25,7 @@ from zkd.server.peer.member.learner import LearnerRole
 from zkd.server.peer.member.local_clients import LocalClients
 from zkd.server.peer.member.progress_file import ProgressFile
 from zkd.server.peer.member.read_only import ReadOnlyRole
+from zkd.server.peer.member.succession import Succession
 from zkd.server.peer.storage_link import RETRY_S
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.repair.agreement import MEND_INCOMPLETE
@@ -86,7 +87,8 @@ class Lifecycle:
         self.confirmations = Confirmations(driver, service, parts.frontends, sessions)
         self.identity = IdentityKeeper(config, log)
         self._progress = ProgressFile(config.data_dir, log)
-        self.conflict = EpochConflict(log, config)
+        self.conflict = EpochConflict(log, config, self._core_settings.sync_ms / 1000)
+        self._succession = Succession(metrics.failovers)
         self.disk_stall = DiskStall(log, config.data_log_dir)
         self.divergence = Divergence(
             loop, log, config.data_dir, driver, network.links, validator, parts.metrics,
@@ -309,7 +311,11 @@ class Lifecycle:
         network.remote.discard_received()
         network.transfers.failure = ""
         network.connector.retry_delay.kept()
-        self._log.info("member.serving", role=output.role.name.lower(), epoch=output.epoch)
+        core = self._driver.core  # the role may have ended in the step in which it began to serve
+        after = self._succession.serves(core.role) if core and core.role else "election"
+        self._log.info(
+            "member.serving", role=output.role.name.lower(), epoch=output.epoch, after=after
+        )
         if output.role is ServerState.LEADING:
             self.led_since = monotonic()
             self._service.take(self.roles.leader(), output)
@@ -333,6 +339,8 @@ class Lifecycle:
 
     def _role_over(self, *, keep: bool) -> None:
         """Stop serving clients, and close the quorum connections."""
+        core = self._driver.core
+        self._succession.role_over(is_stalled=core is not None and core.disk.stalled)
         self._driver.role_over()
         self.confirmations.role_over()
         self._end_service(keep=keep)
@@ -348,7 +356,7 @@ class Lifecycle:
             self.disk.reload()
 
     def _leader_below(self, output: o.LeaderBelow) -> None:
-        self.conflict.report(output)
+        self.conflict.report(output, monotonic())
         if output.current > output.epoch:
             self._network.connector.retry_delay.refused(output.leader)
 

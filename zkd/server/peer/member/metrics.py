@@ -36,6 +36,7 @@ class MemberMetrics:
         self._metrics = metrics
         self._marks = marks
         self._looking = metrics.counter("looking_count")
+        self.failovers = metrics.counter("zkd_failovers_total")
         self._proposals = metrics.counter("proposal_count")
         self._commits = metrics.counter("commit_count")
         self._proposals_received = metrics.counter("learner_proposal_received_count")
