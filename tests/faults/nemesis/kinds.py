@@ -169,6 +169,8 @@ _ALL = (
 KINDS = {kind.name: kind for kind in _ALL}
 ON_DISKS = frozenset({"disk-full", "disk-slow", "disk-fails", "power", "power-all"})
 """The kinds that need tests/harness/disks.py."""
+PLANNED = frozenset({"move-leader", "rolling-restart", "change-release", "backup", "restore"})
+"""Routine work. An episode that has only these kinds is quiet, and must raise no alarm."""
 NOT_FOR_APACHE = frozenset(
     kind.name for kind in _ALL if kind.needs not in (Needs.NOTHING, Needs.CLOCKS, Needs.NO_GROUPS)
 )

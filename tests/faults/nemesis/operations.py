@@ -42,6 +42,8 @@ class Operator:
         self.copies: list[tuple[int, dict[str, Any]]] = []
         """The trees that were restored from the backup, each with its zxid."""
         self.last_refusal = ""
+        self.sessions: set[int] = set()
+        """The sessions in which the operator has written without a command."""
         self._first_zxid = 0
         self._addresses = itertools.cycle(site.addresses())
 
@@ -132,6 +134,7 @@ class Operator:
 
         def attempt(host: str, port: int) -> Found:
             with wire.Client(port, _ANSWER_WITHIN_S, host) as client:
+                self.sessions.add(client.session.session)
                 client.ask(wire.AUTH, wire.auth("digest", SUPERUSER))
                 client.ask(wire.SYNC, wire.text("/"))
                 found = work(client)

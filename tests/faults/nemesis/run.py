@@ -16,7 +16,7 @@ from tests.faults.chaos.checker import Violation
 from tests.faults.chaos.harness import Outcome
 from tests.faults.chaos.history import History, Note
 from tests.faults.nemesis import connections, errors, faults, verdict
-from tests.faults.nemesis.kinds import ON_DISKS
+from tests.faults.nemesis.kinds import ON_DISKS, PLANNED
 from tests.faults.nemesis.lifetimes import Promises
 from tests.faults.nemesis.load import RESIDENT_SHAPE, SHAPE, NemesisLoad, ResidentLoad
 from tests.faults.nemesis.operations import Operator, differences_of_copy, wrong_in_copy
@@ -24,6 +24,7 @@ from tests.faults.nemesis.plan import Episode, Fault, Plan
 from tests.faults.nemesis.results import EpisodeResult, Result
 from tests.faults.nemesis.site import Site
 from tests.faults.nemesis.small import SmallMachines
+from tests.harness import alarms
 from tests.harness.network import Network
 from tests.harness.servers import ROOT, folder_for
 from tests.integration.ensembles.scenes import below, same_trees
@@ -216,6 +217,7 @@ class _Run:
         result = EpisodeResult(episode.number)
         played = _Played(result, planned, self.history.tick(), time.monotonic())
         self.played.append(played)
+        first_zxid = max((op.zxid for op in self.history.ops if op.answered), default=0)
         self._note(f"episode {episode.number}, leader {sids[0]}: {'; '.join(map(str, planned))}")
         try:
             # Operations wait for the ensemble, a rolling restart once for each member.
@@ -231,7 +233,28 @@ class _Run:
             result.healed_s = round(time.monotonic() - over, 3)
         finally:
             played.end_s = time.monotonic()
+        if not self.small and all(fault.kind in PLANNED for fault in planned):
+            self._check_quiet(first_zxid)
         self._read_logs()
+
+    def _check_quiet(self, first_zxid: int) -> None:
+        """Look for gaps and refused writes after a quiet episode. The last release has both."""
+        site, history = self.site, self.history
+        old = self._old | site.sources.keys()
+        clients = {one.session for one in (*history.ops, *history.marks)} | self.operator.sessions
+        kinds = {fault.kind for played in self.played for fault in played.faults}
+        is_old_restore = any(
+            fault.kind == "restore" and old & set(fault.members) for fault in self.played[-1].faults
+        )
+        for sid in sorted(set(self.zkd) - old):
+            found = []
+            if not is_old_restore:
+                found += alarms.refused_writes(site.data(sid), first_zxid, clients)
+            # Each start reports again a true gap that an earlier fault has left.
+            if not kinds & ON_DISKS and "member.data_replaced" not in site.log_from(sid, 0):
+                found += alarms.gaps(site.log_from(sid, self._log_ends[sid]))
+            for text in found:
+                self._violation("alarm", f"member {sid}: {text}")
 
     async def _strike(self, fault: Fault, result: EpisodeResult) -> None:
         await asyncio.sleep(fault.begins_s)

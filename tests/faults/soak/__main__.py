@@ -6,29 +6,33 @@ report.
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.faults.soak import members, report
+from tests.faults.soak import maintenance, members, report
 from tests.faults.soak.load import Load, Operators, Tally
 from tests.harness.waiting import until
 from tests.runner import CannotRun, CommandLine, positive, run_program, write_report
 
 SAMPLES = "samples.csv"
 SAMPLE_EVERY_S = 10.0
+PENDING_MINUTES = 25
+"""Longer than any alert stays pending. A shorter run waits only for its own duration."""
 
 
 def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> None:
-    """Put an ensemble under load, and append its figures to the CSV file."""
+    """Put an ensemble under load, then maintain it, and append its figures to the CSV file."""
     with (
         (out / SAMPLES).open("w") as file,
         (out / "failures.log").open("w") as failures,
-        members.running(out, settings) as (ensemble, pids),
+        members.running(out, settings) as servers,
     ):
+        ensemble = servers.ensemble
         file.write(report.HEADER)
         until(Load(ensemble, Tally(failures)).prepare, 120, f"see the members' logs in {out}")
-        tally, meter = Tally(failures), members.Meter(ensemble, pids, out)
+        tally, meter = Tally(failures), members.Meter(ensemble, servers.pids, out)
         try:
             Load(ensemble, tally).start(sessions)
             Operators(ensemble, tally).start()
@@ -38,6 +42,9 @@ def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> 
                 file.flush()
         finally:
             tally.end()
+        alarms = maintenance.false_alarms(servers, out, 60 * min(minutes, PENDING_MINUTES))
+        failures.writelines(f"{alarm}\n" for alarm in alarms)
+        file.write(report.csv_lines(seconds, {("ensemble", "alarms"): len(alarms)}))
 
 
 def judge_run(out: Path) -> bool:
@@ -63,6 +70,8 @@ def main(command: CommandLine) -> bool:
     command.option("--report", None, "only report on this run", type=Path, metavar="DIRECTORY")
     options = command.parse_args()
     if options.report is None:
+        if not shutil.which("prometheus"):
+            raise CannotRun("prometheus is not on the PATH; install the package of that name")
         out = options.out.resolve()
         out.mkdir(parents=True, exist_ok=True)
         if any(out.iterdir()):

@@ -34,28 +34,53 @@ MB = 1 << 20
 
 
 @contextmanager
-def running(out: Path, settings: Sequence[str]) -> Iterator[tuple[Secured, dict[int, int]]]:
-    """An ensemble of `zkd ensemble create`, and the process ID of each member. The members end with
-    this process. Their logs stay in `out`; their data are removed."""
+def running(out: Path, settings: Sequence[str]) -> Iterator[Members]:
+    """An ensemble of `zkd ensemble create`. The members end with this process. Their logs stay
+    in `out`; their data are removed."""
     ensemble = Secured(out / "ensemble")
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, ensemble.directory, ignore_errors=True)
         ensemble.create("--user", "app", *(f"--set={one}" for one in (*SETTINGS, *settings)))
-        pids = {}
+        members = Members(ensemble, out, stack)
         for member in MEMBERS:
             ensemble.install(member, "--start", "no")
-            with log_of(out, member).open("ab") as log:
-                server = subprocess.Popen(
-                    [sys.executable, "-m", "zkd", "serve", str(ensemble.config(member))],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    start_new_session=True,
-                    preexec_fn=die_with_parent,
-                )
-            stack.callback(_stop, server)
-            pids[member] = server.pid
-        yield ensemble, pids
+            members.start(member)
+        yield members
+
+
+class Members:
+    """The servers of an ensemble. `stack` stops them."""
+
+    def __init__(self, ensemble: Secured, out: Path, stack: ExitStack) -> None:
+        self.ensemble = ensemble
+        self._out = out
+        self._stack = stack
+        self._servers: dict[int, subprocess.Popen[bytes]] = {}
+
+    @property
+    def pids(self) -> dict[int, int]:
+        return {member: server.pid for member, server in self._servers.items()}
+
+    def start(self, member: int, release: Path | None = None) -> None:
+        """Start this checkout, or the sources of a `release`, which get a log of their own."""
+        path = self._out / "release.log" if release else log_of(self._out, member)
+        sources = {"PYTHONPATH": f"{release}:{release}/plugins"} if release else {}
+        with path.open("ab") as log:
+            self._servers[member] = subprocess.Popen(
+                [sys.executable, "-m", "zkd", "serve", str(self.ensemble.config(member))],
+                cwd=release,
+                env=os.environ | sources,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                preexec_fn=die_with_parent,
+            )
+        self._stack.callback(_stop, self._servers[member])
+
+    def restart(self, member: int, release: Path | None = None) -> None:
+        _stop(self._servers[member])
+        self.start(member, release)
 
 
 def log_of(out: Path, member: int) -> Path:

@@ -94,7 +94,7 @@ LIMITS = {
     "watches": Limit(1, 100),
     "sessions": Limit(0.5, 50),
 }
-NEVER = ("failures", "restarts", "elections")
+NEVER = ("failures", "restarts", "elections", "alarms")
 """Totals that have to stay 0."""
 POINTS_MIN = 3
 """The samples that each of the last two quarters needs."""
