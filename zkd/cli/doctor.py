@@ -101,7 +101,7 @@ def all_(target: Target, as_json: bool) -> None:
     else:
         for server in statuses:
             faults, mode = checkup.faults_of(server), server.facts.get("mode", "in an unknown mode")
-            say(f"{server.server}: {one_line(faults) or f'serving, {mode}'}")
+            say(f"{server.server}: {one_line(faults) or server.error or f'serving, {mode}'}")
             for problem in server.problems():
                 if problem not in faults:
                     say(f"  warning: {problem}")

@@ -14,7 +14,7 @@ def one_line(reasons: Iterable[Reason]) -> str:
 
 def reason_fields(key: str, reason: Reason | None) -> dict[str, str | None]:
     """Return the JSON fields of a reason: its text as KEY, and its code as KEY_code."""
-    if reason is None:
+    if reason is None or not reason.text:
         return {key: None, f"{key}_code": None}
     return {key: reason.text, f"{key}_code": reason.code or None}
 

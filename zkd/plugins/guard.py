@@ -18,6 +18,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, Generic, TypeVar
 
+from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
 
 T = TypeVar("T")
@@ -84,13 +85,19 @@ class PluginFaults:
             for (plugin, _), n in self.counts.items():
                 add(plugin, n)
 
-    def attempt(self, source: Provenance, method: str, call: Callable[[], object]) -> bool:
-        """Call a method of a plugin. If the method raises, report that and return False."""
+    def attempt(
+        self, source: Provenance, method: str, call: Callable[[], object], task: str = ""
+    ) -> bool:
+        """Call a method of a plugin. If the method raises, report that and return False.
+        `task` names the background task in the status, if the caller retries."""
         try:
             call()
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
             self.report(source, "raised", f"raised an exception in {method}", error)
+            if task:
+                BACKGROUND.failed(task, error)
             return False
+        BACKGROUND.clear(task)
         return True
 
     def report(

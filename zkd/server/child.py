@@ -114,6 +114,8 @@ class Child:
     """Whether the supervisor has refused the configuration at the last SIGHUP."""
     progress: str = ""
     """Storage's progress message while it is slow to start; otherwise empty."""
+    failing: str = ""
+    """Why the peer or storage keeps failing to start; otherwise empty."""
     trim_interval_s: float = TRIM_INTERVAL_S
     """The seconds between returns of free heap pages to the system."""
     _last_alive: float = 0.0
@@ -157,6 +159,10 @@ class Child:
     def ready(self, **more: Any) -> None:
         """Report to the supervisor that this process has started and does its work."""
         self.say(ready=True, **more)
+
+    def retrying(self, error: str) -> None:
+        """Report to the supervisor that a step of the start has failed, and will be repeated."""
+        self.say(retrying=error)
 
     def alive(
         self, now: float | None = None, about: Callable[[], tuple[bool, str]] | None = None
@@ -211,6 +217,7 @@ class Child:
                 if self.on_launches is not None:
                     self.on_launches(self.launches)
             self.progress = message.get("progress", self.progress)
+            self.failing = message.get("failing", self.failing)
             self.reload_refused = message.get("reload_refused", self.reload_refused)
             if message.get("stop"):
                 self.stopping = True

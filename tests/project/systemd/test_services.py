@@ -72,7 +72,7 @@ def test_a_reload_changes_a_limit(booted: Machine, zkd: str) -> None:
 def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> None:
     booted.run(f"echo tickTime=soon >> /etc/zkd/zoo.cfg; ! systemctl reload {zkd}")
     booted.until(f"journalctl -u {zkd} -o cat | grep '^zkd: '", "tickTime")
-    booted.until("zkd status --json", '"complaint"')
+    booted.until("zkd status --json", '"reload_refused"')
     assert "reload.refused" in booted.told("zkd status --json")
     booted.run(f"sed -i /^tickTime/d /etc/zkd/zoo.cfg; systemctl reload {zkd}")
     until(lambda: "reload" not in booted.told("zkd status --json"))

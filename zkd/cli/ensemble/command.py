@@ -117,6 +117,8 @@ def _silence(member: MemberInfo) -> str:
     """Return the text that replaces the role of a member that does not serve."""
     if member.status.other_id is not None:
         return "not queried"
+    if member.status.only_leads:
+        return "leader"
     return "waiting" if member.waits else "no response"
 
 
@@ -152,10 +154,10 @@ def remarks(ensemble: Survey) -> list[str]:
 
 def summary(ensemble: Survey) -> str:
     """The voters that serve, and how many of them may be lost."""
-    usable = ensemble.usable()
+    working = ensemble.working()
     voters = [line.id for line in ensemble.membership.voters()]
-    serving = len(usable.intersection(voters))
-    strength = strength_of(ensemble.membership, usable)
+    serving = len(working.intersection(voters))
+    strength = strength_of(ensemble.membership, working)
     if strength.spare < 0 and (witness := _witness(ensemble)) is not None:
         return (
             f"{serving} of {len(voters)} voters respond and are serving. Server {witness.id} is "
@@ -171,7 +173,7 @@ def _witness(ensemble: Survey) -> MemberInfo | None:
 
 def as_object(ensemble: Survey) -> dict[str, Any]:
     """Return the object of `zkd ensemble status --json`."""
-    spare = strength_of(ensemble.membership, ensemble.usable()).spare
+    spare = strength_of(ensemble.membership, ensemble.working()).spare
     return {
         "version": f"{ensemble.membership.version:x}",
         "current": ensemble.current,

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base.attempts import Attempts
 from zkd.base.errors import BAD_JSON
 from zkd.base.system import ownership
 from zkd.base.system.files import replacing
@@ -45,6 +46,8 @@ class BackupStatus:
     error: str = ""
     shortfall_s: float = 0.0
     ambiguous: bool = False
+    failures: int = 0
+    """The number of failed attempts since the last successful one."""
 
 
 def read(data_dir: Path, name: str) -> BackupStatus | None:
@@ -56,7 +59,12 @@ def read(data_dir: Path, name: str) -> BackupStatus | None:
         )
         metrics = _finite(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
         return BackupStatus(
-            _finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *metrics
+            _finite(fields["first_s"]),
+            good_s,
+            seconds,
+            str(fields["error"]),
+            *metrics,
+            int(fields.get("failures", 0)),
         )
     except (OSError, *BAD_JSON):
         return None
@@ -86,7 +94,16 @@ def record_success(
 def record_failure(data_dir: Path, name: str, error: str) -> None:
     """Record a failed attempt; the time of the last good one stays."""
     before = read(data_dir, name) or BackupStatus(time.time())
-    _write(data_dir / FOLDER / name, json.dumps(asdict(replace(before, error=error))))
+    status = replace(before, error=error, failures=before.failures + 1)
+    _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
+
+
+def failed_backups(data_dir: Path) -> Attempts:
+    """Return the failures since the last good backup. The error is not for strangers."""
+    status = read(data_dir, BACKUP)
+    if status is None or not status.error:
+        return Attempts()
+    return Attempts(max(1, status.failures), status.error.partition("\n")[0])
 
 
 def configured_name(data_dir: Path) -> str | None:

@@ -25,6 +25,7 @@ from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_fe
 from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
 from zkd.telemetry.status.reasons import (
+    LEADER_ONLY,
     PROBLEM,
     REASON,
     WRITES_WAIT,
@@ -101,6 +102,11 @@ class ServerStatus:
         """Whether every client can read and write here."""
         return self.serving and bool(self.facts.get("writable", True))
 
+    @property
+    def only_leads(self) -> bool:
+        """Whether the server is a healthy leader that is configured to take no clients."""
+        return self.code == LEADER_ONLY.code
+
     def fail(self, code: str, error: str) -> None:
         """Record why clients cannot read or write at this server."""
         self.code, self.error = code, error
@@ -108,7 +114,7 @@ class ServerStatus:
     def problems(self) -> list[Reason]:
         """Return the problems in `symptoms`, followed by those in `reported`."""
         found = [*problems(self.symptoms), *self.reported]
-        return [Reason(problem.code, str(problem)) for problem in found]
+        return [problem.as_reason() for problem in found]
 
     def list_problems(self) -> None:
         """Bring `facts["problems"]` up to date with `problems`."""
@@ -226,7 +232,10 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
     first = srvr.strip().partition("\n")[0]
     status.hindrance = next(iter(reasons_in(srvr, REASON)), NO_REASON)
     code, text = status.hindrance
-    status.fail(code or "not_serving", f"{first}: {text}" if text else first)
+    if code == LEADER_ONLY.code:
+        status.fail(code, f"healthy, and takes no clients: {text}")
+    else:
+        status.fail(code or "not_serving", f"{first}: {text}" if text else first)
     status.symptoms = Symptoms(kept=kept_in(srvr))
     status.waits = NOT_SERVING in first
 

@@ -65,7 +65,11 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
         if inquired.serving and (reading := ServerReader(target, inquired.server).read_locally()):
             seen = reading.symptoms
             inquired.symptoms = replace(
-                inquired.symptoms, metrics=seen.metrics, events=seen.events, time_ms=seen.time_ms
+                inquired.symptoms,
+                metrics=seen.metrics,
+                events=seen.events,
+                time_ms=seen.time_ms,
+                backups=seen.backups,
             )
             inquired.list_problems()
     return statuses
@@ -78,11 +82,13 @@ def _takes_all_writes(status: ServerStatus) -> bool:
 def faults_of(status: ServerStatus) -> list[Reason]:
     """Return why a server takes no writes, and its problems that are faults."""
     faults = [
-        Reason(problem.code, str(problem))
+        problem.as_reason()
         for problem in (*problems(status.symptoms), *status.reported)
         if problem.code in _FAULTS or (problem.code, problem.severity) == ("files_low", CRITICAL)
     ]
-    return [Reason(status.code, status.error), *faults] if status.error else faults
+    if not status.error or status.only_leads:
+        return faults
+    return [Reason(status.code, status.error), *faults]
 
 
 def local_files(target: Target) -> Config | None:

@@ -13,6 +13,7 @@ from typing import Any, Final
 from zkd.ops.diagnosis.readings import Reading
 from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.local.views import Load
+from zkd.ops.reasons import reason_fields
 from zkd.telemetry.metrics.render import percentile_ms
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.problems import Problem, problems
@@ -146,6 +147,8 @@ def with_load(figures: Figures, load: Load) -> Figures:
 def _role(member: MemberInfo) -> str:
     """Return a member's role, which is empty if it does not serve. The role is unknown if the
     server lines name no client ports, and another member answers at the guessed address."""
+    if member.status.only_leads:
+        return "leader"
     return member.mode if member.status.other_id is None else UNKNOWN
 
 
@@ -158,6 +161,7 @@ def _state(member: MemberInfo, is_own: bool) -> dict[str, Any]:
         "voter": member.votes,
         "role": role,
         "serving": None if role == UNKNOWN else member.status.serving,
+        **reason_fields("reason", member.status.hindrance),
         "lag": member.lag,
         "disk_free_bytes": member.status.facts.get("disk_free_bytes"),
         "disk_total_bytes": member.status.facts.get("disk_total_bytes"),

@@ -14,8 +14,10 @@ from typing import Any, Final
 
 from zmq import ZMQError
 
+from zkd.base.attempts import Attempts
 from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError, Reason
+from zkd.ops.backup.status import failed_backups
 from zkd.ops.client.server_status import inquire
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import answers_at
@@ -107,6 +109,7 @@ class ServerReader:
             replace(Gathered.of(answers, frontends), missing=missing),
             metrics=reading.dump,
             events=events,
+            backups=failed_backups(Path(data_dir)) if data_dir else Attempts(),
             time_ms=int(time.time() * 1000),
         )
         return reading

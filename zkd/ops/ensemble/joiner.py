@@ -18,6 +18,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_alone
 from zkd.ops.reasons import reason_lists
+from zkd.telemetry.status.reasons import STEPS
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
 
@@ -126,7 +127,7 @@ def _does_not_serve(joiner: Joiner) -> Reason:
         )
     head = f"server {number} is running at {place}, but is not serving"
     code, reason = member.status.hindrance
-    if code == "synchronizing":
+    if code in STEPS:
         return Reason("synchronizing", f"{head} yet: {reason}. Try again later")
     if code == "no_leader":
         return Reason(

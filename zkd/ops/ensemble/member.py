@@ -127,6 +127,10 @@ class Survey:
         """The numbers of the members where clients can read and write."""
         return ids(member for member in self.members if member.status.usable)
 
+    def working(self) -> frozenset[int]:
+        """The numbers of the usable members, and of a leader that takes no clients on purpose."""
+        return self.usable() | ids(member for member in self.members if member.status.only_leads)
+
     def unasked(self) -> frozenset[int]:
         """The numbers of the members at whose presumed address another member has answered."""
         return ids(member for member in self.members if member.status.other_id is not None)

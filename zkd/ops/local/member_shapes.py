@@ -107,7 +107,7 @@ _SLOW_REQUEST: Final = {
 }  # fmt: skip
 _PROBLEM: Final = {
     "severity": _text, "code": _text, "text": _text, "action": _text, "runbook": OrNull(_text),
-    "member": OrNull(_whole), "since_ms": OrNull(_whole),
+    "member": OrNull(_whole), "since_ms": OrNull(_whole), "reason_code": OrAbsent(OrNull(_text)),
 }  # fmt: skip
 _FACTS: Final = {
     "version": _text, "console_url": OrNull(_text), "client_addresses": [_text],
@@ -116,6 +116,7 @@ _FACTS: Final = {
 LOAD: Final = {
     "connections": OrNull(_whole), "latency_ms": OrNull(_number), "uptime_ms": OrNull(_number),
     "fed_by": OrNull(_whole), "data_age_seconds": OrNull(_number),
+    "reason": OrAbsent(OrNull(_text)), "reason_code": OrAbsent(OrNull(_text)),
 }  # fmt: skip
 """The fields of "facts" that the console's overview lists unchanged."""
 _TENANT: Final = {field.name: OrNull(_number) for field in fields(TenantRow)} | {"tenant": _text}

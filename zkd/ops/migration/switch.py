@@ -11,7 +11,7 @@ from zkd import config as configuration
 from zkd.base import failpoints
 from zkd.base.bus.queries import Reply, Statistics
 from zkd.base.errors import OperatorError, system_code
-from zkd.base.units import plural, size
+from zkd.base.units import plural
 from zkd.config import Config, ConfigError, Level
 from zkd.ops.apache.folders import ApacheFolders
 from zkd.ops.apache.importing import ImportOptions, import_folders
@@ -189,7 +189,7 @@ def _await_service(
         if now > progressed + order.wait_s:
             return f"zkd has made no progress for {order.wait_s:g} s: {state}"
         if now > reported + _REPORT_S:
-            order.say(f"waiting for zkd, whose tree has {size(received)}: {state}")
+            order.say(f"waiting for zkd: {state}")
             reported = now
         time.sleep(POLL_S)
     return ""

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from zkd.base.attempts import BACKGROUND
 from zkd.config import Config
 from zkd.config.logins import strangers_are_refused
 from zkd.plugins.api import (
@@ -95,10 +96,11 @@ class ExporterRunner:
 
     def _run(self, loaded: Loaded[MetricsExporter]) -> None:
         exporter, attempt = loaded.item, partial(self._faults.attempt, loaded.source)
-        pause = BACK_OFF_S
-        while not attempt("start", lambda: exporter.start(self._read_metrics)):
+        pause, task = BACK_OFF_S, f"Starting the exporter {exporter.name}"
+        while not attempt("start", lambda: exporter.start(self._read_metrics), task):
             attempt("stop", exporter.stop)
             if self._stopping.wait(pause):
+                BACKGROUND.clear(task)
                 return
             pause = min(pause * 2, BACK_OFF_MAX_S)
         self._stopping.wait()

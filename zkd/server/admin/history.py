@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
 from zkd.base.system.heap import keep_no_large_blocks, reuse_large_blocks
 from zkd.config import Config
@@ -50,6 +51,7 @@ UPKEEP_S: Final = 60.0
 UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
 written."""
+TASK: Final = "Recording the history"
 RETRY_S: Final = 5.0
 SNAPSHOT_PAUSE: Final = 50
 """The shortest pause after a snapshot, as a multiple of the time that the snapshot took."""
@@ -149,6 +151,7 @@ class Recorder:
                 self.shared_log.close()
             if not self._config.history_retain:
                 self.needed_above, self._log_identity, self._shortfall_s = MAX_ZXID, None, 0.0
+                BACKGROUND.clear(TASK)
                 continue
             if self._config.force_sync:
                 self.callers.sync()
@@ -157,9 +160,11 @@ class Recorder:
                     self._work(before)
                     reported = ""
                 self.callers.compact()
+                BACKGROUND.clear(TASK)
             except Exception as error:  # noqa: BLE001  the thread's main loop
                 self.needed_above, self._log_identity, pause_s = MAX_ZXID, None, RETRY_S
                 self._errors.add()
+                BACKGROUND.failed(TASK, error)
                 if reported != (reported := getattr(error, "what", repr(error))):
                     self._log.error("history.failed", **failure_fields(error))
 

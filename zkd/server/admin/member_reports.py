@@ -16,6 +16,7 @@ from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
 from zkd.ops.backup.status import summary
 from zkd.ops.local.tenants import tenants_in
+from zkd.ops.reasons import reason_fields
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.own_views import OwnViews, fullest_disk, readable_events
@@ -105,6 +106,7 @@ def _load(state: MemberState) -> dict[str, Any]:
     return {
         "role": peer.get("mode"),
         "serving": peer.get("serving"),
+        **reason_fields("reason", seen.hindrance),
         "zxid": peer.get("zxid"),
         "connections": sum(f["connection_count"] for f in frontends) if frontends else None,
         "latency_ms": latencies(frontends)[1] if frontends else None,

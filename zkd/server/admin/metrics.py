@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base.attempts import BACKGROUND
 from zkd.base.escape import printable
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.system.files import replace_bytes
@@ -48,6 +49,7 @@ class AdminMetrics:
         )
         for metric, read in backup_status.gauges(config.data_dir, configured=configured).items():
             self.registry.gauge(metric, read)
+        self.registry.read_set("zkd_failing_tasks", BACKGROUND.sentences)
         self.stalls = Stalls(self.registry, config, log)
         self.memory = MemoryWatch(log, os.getppid())
 

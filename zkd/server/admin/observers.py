@@ -26,6 +26,7 @@ from typing import Final
 import apsw
 
 from zkd.base import budget
+from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import replace_bytes
@@ -277,14 +278,21 @@ class _Task:
         while self._await_more():
             try:
                 self._step()
+                BACKGROUND.clear(self._task)
                 pause = BACK_OFF_S
             except Exception as error:  # noqa: BLE001  the thread's main loop
                 self._report("log", "cannot read the log", error)
+                BACKGROUND.failed(self._task, error)
                 self._pause(pause)
                 pause = min(pause * 2, BACK_OFF_MAX_S)
+        BACKGROUND.clear(self._task)
         self._save()
         if self._for_good:
             self._attempt("close", self._observer.close)
+
+    @property
+    def _task(self) -> str:
+        return f"The commit observer {self.name}"
 
     def _report(self, what: str, text: str, error: BaseException) -> None:
         self._fault(what, f"observer {self.name}: {text}", error)
@@ -372,7 +380,7 @@ class _Task:
         """Hand the batch over until the observer has taken it; False if it is to stop before."""
         pause = BACK_OFF_S
         commits = tuple(batch)
-        while not self._attempt("on_commit", lambda: self._observer.on_commit(commits)):
+        while not self._attempt("on_commit", lambda: self._observer.on_commit(commits), self._task):
             self._save()
             if not self._pause(pause):
                 return False

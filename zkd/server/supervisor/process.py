@@ -23,6 +23,7 @@ from typing import Final
 
 from zkd import config as configuration
 from zkd.base import failpoints, installation, syscalls
+from zkd.base.attempts import cause_of
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.heap import (
@@ -45,7 +46,15 @@ from zkd.server.supervisor import client_ports
 from zkd.server.supervisor.folders import SocketFolder, temporary_folder
 from zkd.server.supervisor.reloading import Reloader, log_findings
 from zkd.server.supervisor.systemd import Systemd
-from zkd.server.supervisor.workers import StackLogger, Worker, main_of, preload, send_to_all, title
+from zkd.server.supervisor.workers import (
+    StackLogger,
+    Worker,
+    failing,
+    main_of,
+    preload,
+    send_to_all,
+    title,
+)
 from zkd.telemetry import logs
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import Feed
@@ -269,8 +278,10 @@ class Supervisor:
             with contextlib.suppress(SupervisorGone):
                 child.say(refused=e.fields())
             return 2
-        except Exception:
+        except Exception as error:
             log.exception("process.failed")
+            with contextlib.suppress(SupervisorGone):
+                child.say(crash=cause_of(error))
             return 1
         finally:
             child.plugins.close()
@@ -406,6 +417,11 @@ class Supervisor:
                     send_to_all(self.workers, progress="")
             if not self.announced:
                 self.systemd.starting(self.workers)
+            if "retrying" in message:
+                worker.attempts.failed(message["retrying"])
+            if worker.attempts.count and ("retrying" in message or "ready" in message):
+                send_to_all(self.workers, failing=failing(self.workers))
+            worker.crash = message.get("crash", worker.crash)
             if "loading" in message:
                 worker.loading = tuple(message["loading"])
             if "about" in message:
@@ -473,6 +489,7 @@ class Supervisor:
             changed = True
             worker.pid = 0
             worker.note_end()
+            worker.count_failure(os.waitstatus_to_exitcode(status), lived)
             refused, worker.refusal = worker.refusal, None
             if refused is not None and not self.announced:
                 refusal = OperatorError(**refused)
@@ -532,6 +549,7 @@ class Supervisor:
             self._start(worker)
         except OSError as error:
             self.log.error("process.not_started", name=worker.name, reason=str(error))
+            worker.attempts.failed(cause_of(error))
             worker.launch = 0
             worker.restart_at = time.monotonic() + RESTART_DELAY_MAX_S
 
@@ -579,7 +597,11 @@ class Supervisor:
     def _send_launches(self) -> None:
         launches = {worker.name: worker.launch for worker in self.workers if worker.launch}
         send_to_all(
-            self.workers, launches=launches, deaths=self.deaths, runtime_dir=str(self.sockets.path)
+            self.workers,
+            launches=launches,
+            deaths=self.deaths,
+            failing=failing(self.workers),
+            runtime_dir=str(self.sockets.path),
         )
 
     # -- stopping ------------------------------------------------------------------------------

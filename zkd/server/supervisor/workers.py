@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from zkd.base.attempts import REPEATED, Attempts
 from zkd.server import stacks
 
 if TYPE_CHECKING:
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 STACKS_WITHIN_S = 1.0
 """The seconds that a child has to send its stack traces before it counts as unresponsive."""
+STABLE_S = 30.0
+"""The lifetime after which the end of a child begins a new series of failures."""
 
 
 @dataclass
@@ -46,6 +49,10 @@ class Worker:
     hung_plugins: tuple[str, ...] = ()
     """The plugins that the child skips, because it hung while loading them."""
     quick_deaths: int = 0
+    attempts: Attempts = field(default_factory=Attempts)
+    """The launches in a row that have failed."""
+    crash: str = ""
+    """The cause of the exception that is ending the child, if any."""
     restart_at: float = 0.0
     stacks_due: float = 0.0
     """The deadline for the stack traces that the child was asked for; 0 if none are awaited."""
@@ -90,9 +97,28 @@ class Worker:
         has_hung = self.loading and self.killed > self.started
         self.hung_plugins = (*self.hung_plugins, *self.loading) if has_hung else ()
 
+    def count_failure(self, exit_code: int, lived_s: float) -> None:
+        """Count the child's unexpected end. A negative `exit_code` is a signal."""
+        if self.ready and lived_s > STABLE_S:
+            self.attempts.clear()
+        ended = f"exit status {exit_code}" if exit_code >= 0 else f"killed by signal {-exit_code}"
+        self.attempts.failed(self.refusal["what"] if self.refusal else self.crash or ended)
+        self.crash = ""
+
     @property
     def kind(self) -> str:
         return self.name.split(" ")[0]
+
+
+def failing(workers: list[Worker]) -> str:
+    """Describe the peer or the storage process if it is down after repeated failures."""
+    return "; ".join(
+        worker.attempts.after(f"the {worker.name} process keeps failing")
+        for worker in workers
+        if worker.name in ("peer", "storage")
+        and worker.attempts.count >= REPEATED
+        and not (worker.pid and worker.ready)
+    )
 
 
 def send_to_all(workers: list[Worker], **message: object) -> None:

@@ -100,6 +100,7 @@ _HIDDEN: Final = (
     Spec(
         "proposal_size", MetricType.SIZES, "p", "of proposals, in bytes (leader only)", hidden=True
     ),
+    Spec("zkd_failing_tasks", MetricType.GAUGE_SET, "a", "by their sentences", hidden=True),
     Spec("zkd_provider_counts_total", MetricType.COUNTER_SET, "fpa", "of providers", hidden=True),
     Spec("zkd_provider_gauges", MetricType.GAUGE_SET, "fpa", "of auth providers", hidden=True),
     Spec("zkd_provider_troubles", MetricType.GAUGE_SET, "fpa", "by their sentences", hidden=True),

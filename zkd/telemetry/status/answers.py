@@ -78,6 +78,8 @@ class FrontEnd(TypedDict):
     kept: NotRequired[int]
     """The connections that wait for a role, or read old data under `observer.maxStaleness`."""
     reload_refused: NotRequired[bool]
+    failing: NotRequired[str]
+    """The supervisor's report on a peer or storage process that keeps failing."""
     applied: NotRequired[int]
     """The zxid up to which it serves."""
     shed: NotRequired[int]
@@ -209,9 +211,13 @@ class Gathered:
 
     @property
     def hindrance(self) -> Reason:
-        """Why writes wait or no client is served, if the peer knows a reason."""
+        """Why writes wait or no client is served, if the peer or the supervisor knows it."""
         peer: Mapping[str, Any] = self.peer or {}
-        return received(peer.get("hindrance", ""), peer.get("hindrance_code"))
+        reason = received(peer.get("hindrance", ""), peer.get("hindrance_code"))
+        failing = max((frontend.get("failing", "") for frontend in self.answered), default="")
+        if failing and (not peer or reason.code == "storage_starting"):
+            return Reason("process_failing", f"{failing}; {reason}" if peer else failing)
+        return reason
 
     @property
     def is_stale(self) -> bool:

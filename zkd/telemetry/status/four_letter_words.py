@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.addresses import java_form
-from zkd.base.errors import NO_REASON, Reason
+from zkd.base.errors import Reason
 from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
 from zkd.base.units import hexadecimal
@@ -42,7 +42,7 @@ from zkd.telemetry.status.environment import environment, full_version
 from zkd.telemetry.status.reasons import (
     KEPT,
     MISSING,
-    NO_LEADER,
+    PEER_SILENT,
     PROBLEM,
     REASON,
     WRITES_WAIT,
@@ -176,21 +176,12 @@ def _missing(word: str, gathered: Gathered) -> list[str]:
 
 def _reason_lines(gathered: Gathered) -> list[str]:
     """Return the lines that say why the server does not serve, and who still reads old data."""
-    code, text = reason = _why_not_serving(gathered)
+    is_silent = gathered.peer is None and not gathered.hindrance.text
+    code, text = reason = PEER_SILENT if is_silent else gathered.hindrance
     if not text or not gathered.kept:
         return as_lines(REASON, reason)
     noted = Reason(code, f"{text}; {gathered.old_reads}")
     return [*as_lines(REASON, noted), f"{KEPT}{gathered.kept}"]
-
-
-def _why_not_serving(gathered: Gathered) -> Reason:
-    if gathered.peer is None or gathered.hindrance.text:
-        return gathered.hindrance
-    if not (state := gathered.peer.get("state", "")):
-        return NO_REASON
-    if state.startswith("looking"):
-        return NO_LEADER
-    return Reason("synchronizing", f"it takes over the leader's data ({state})")
 
 
 def _holds(peer: Peer | None) -> list[str]:

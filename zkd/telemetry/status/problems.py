@@ -8,16 +8,17 @@ the same as in conf/alerts.yaml and conf/objectives.yaml, but they apply without
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.attempts import Attempts
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration, size
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.health import LAG_MAX
-from zkd.telemetry.status.reasons import STALE
+from zkd.telemetry.status.reasons import LEADER_ONLY, OWN_FAILURES, STALE, STEPS
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.answers import Gathered
@@ -65,6 +66,7 @@ _PAGES: Final = {
     "tree_damaged": "repair.md",
     "data_put_aside": "repair.md",
     "diverged": "repair.md",
+    "task_failing": "admin.md",
     "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",
     "clock_skew": "ensembles.md",
@@ -87,6 +89,12 @@ class Problem:
     member: int | None = None
     since_ms: int | None = None
     """The Unix time at which an outage began, if it is known."""
+    reason_code: str | None = None
+    """The code that the server gives for this problem in `srvr`, if any."""
+
+    def as_reason(self) -> Reason:
+        """Return the problem with its most specific code."""
+        return Reason(self.reason_code or self.code, str(self))
 
     def __str__(self) -> str:
         return f"{self.text} {self.action}"
@@ -127,6 +135,8 @@ class Symptoms:
     events: Sequence[TimelineEvent] = ()
     time_ms: int = 0
     """The Unix time of the reading, from which the ages of `events` are counted."""
+    backups: Attempts = field(default_factory=Attempts)
+    """The failed backups, for a reader of dataDir only: the error can quote a command."""
     exposed_remedy: str = "see zkd doctor files CONFIG"
     """The command that closes exposed files, if the server's directories are known."""
 
@@ -135,7 +145,7 @@ class Symptoms:
         """Return the symptoms in the answers of a server's processes, with further fields."""
         peer: Mapping[str, Any] = state.peer or {}
         return cls(
-            serving=peer.get("serving", True),
+            serving=peer.get("serving", not state.hindrance.text),
             role=peer.get("mode", ""),
             disk_full=state.storage is not None and state.storage["full"],
             reason=state.hindrance,
@@ -150,18 +160,21 @@ class Symptoms:
 def problems(symptoms: Symptoms) -> list[Problem]:
     """Return all problems that the symptoms show, the critical ones first."""
     rules = (_of_service, _of_data, _of_members, _of_logins, _of_resources, _of_backups,
-             _of_limits, _of_load)  # fmt: skip
+             _of_tasks, _of_limits, _of_load)  # fmt: skip
     found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
 
-def _of_service(seen: Symptoms) -> Iterator[Problem]:
+def _of_reason(seen: Symptoms) -> Iterator[Problem]:
+    """Yield the problem of a server that takes no clients or no writes, unless that is intended."""
+    if seen.reason.code == LEADER_ONLY.code:
+        return
     because = f": {seen.reason.text}." if seen.reason.text else "."
     if not seen.answers:
         action = "Start it, and check its log if it stops again."
         text = f"This server is not responding{because}"
         yield Problem(CRITICAL, "no_answer", text, action, "does-not-start")
-    elif seen.role in _LEADERLESS:
+    elif seen.role in _LEADERLESS and seen.reason.code not in OWN_FAILURES:
         action = "Start a majority of the voting servers, and check the network between them."
         since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
         text = _outage(seen, because)
@@ -170,14 +183,22 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         text = f"This server refuses all clients{because}"
         action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
         yield Problem(CRITICAL, "not_serving", text, action, None)
+    elif not seen.serving and seen.reason.code and seen.reason.code not in STEPS:
+        text = f"This server cannot serve clients{because}"
+        yield Problem(CRITICAL, "not_serving", text, "Correct the cause.", "does-not-start")
     elif not seen.serving:
         text = f"This server is not serving clients yet{because}"
-        action = "Wait while it loads or copies the data; the log shows the progress."
+        action = "Wait while it loads or copies the data."
         yield Problem(CRITICAL, "not_serving", text, action, "slow-start")
     elif seen.reason.text and not seen.disk_full:
         yield Problem(
             CRITICAL, "writes_wait", f"Writes are blocked{because}", "Check the log.", "slow-writes"
         )
+
+
+def _of_service(seen: Symptoms) -> Iterator[Problem]:
+    for problem in _of_reason(seen):
+        yield replace(problem, reason_code=seen.reason.code or None)
     if seen.disk_full:
         text = "The disk of this server is full, and writes are refused."
         yield Problem(CRITICAL, "disk_full", text, "Free up disk space.", "disk-full")
@@ -193,7 +214,9 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
             )
         else:
             text = f"The server reports that {complaint}."
-            yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
+            yield Problem(
+                WARNING, "complaint", text, "Correct the cause.", None, reason_code=code or None
+            )
 
 
 def _outage(seen: Symptoms, because: str) -> str:
@@ -244,9 +267,14 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
         yield Problem(WARNING, "files_exposed", text, f"To fix it: {seen.exposed_remedy}", None)
 
 
+def is_absent(member: Mapping[str, Any]) -> bool:
+    """Return whether a member is known to serve no clients, although it should."""
+    return member["serving"] is False and member.get("reason_code") != LEADER_ONLY.code
+
+
 def _of_members(seen: Symptoms) -> Iterator[Problem]:
     voters = [member for member in seen.members if member["voter"]]
-    absent = sum(member["serving"] is False for member in voters)
+    absent = sum(map(is_absent, voters))
     has_leader = _has_leader(seen)
     has_stopped = seen.role in _LEADERLESS and not has_leader
     if absent and len(voters) - absent == len(voters) // 2 + 1 and not has_stopped:
@@ -265,10 +293,11 @@ def _of_members(seen: Symptoms) -> Iterator[Problem]:
         if member["role"] == "down":
             text, action = f"{name} is not responding.", "Start it, or replace its machine."
             yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
-        elif member["serving"] is False and has_leader:
-            text = f"{name} is not serving clients."
-            action = "Check its log: it may still be copying the leader's data."
-            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where)
+        elif is_absent(member) and has_leader:
+            reason, code = member.get("reason"), member.get("reason_code")
+            text = f"{name} is not serving clients" + (f": {reason}." if reason else ".")
+            action = "Wait while it makes progress." if code in STEPS else "Check its log."
+            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where, code)
         if ahead_ms := member.get("clock_ahead_ms"):
             text = f"The {describe_clock(member['id'], ahead_ms)}."
             action = "Run NTP on both. Events and slow requests have the times of their own server."
@@ -341,7 +370,8 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
 def _of_backups(seen: Symptoms) -> Iterator[Problem]:
     action = "Run `zkd backup`, and check its error message."
     if seen.metrics.get("zkd_backup_failed"):
-        yield Problem(WARNING, "backup_failed", "The last backup failed.", action, "backup-fails")
+        text = seen.backups.after("The last backup failed")
+        yield Problem(WARNING, "backup_failed", f"{text}.", action, "backup-fails")
     elif (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
         text = f"The last successful backup is {age_s / 3600:.0f} hours old."
         yield Problem(WARNING, "backup_old", text, action, "backup-fails")
@@ -349,6 +379,12 @@ def _of_backups(seen: Symptoms) -> Iterator[Problem]:
         text = "The last verification of the backup failed."
         action = "Run `zkd backup verify`, and check its error message."
         yield Problem(WARNING, "backup_damaged", text, action, "backup-fails")
+
+
+def _of_tasks(seen: Symptoms) -> Iterator[Problem]:
+    for sentence in sorted(_by_label(seen, "zkd_failing_tasks")):
+        action = "Correct the cause; the server keeps trying."
+        yield Problem(WARNING, "task_failing", f"{sentence}.", action, None)
 
 
 def _of_limits(seen: Symptoms) -> Iterator[Problem]:

@@ -27,6 +27,19 @@ NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting server
 DISK_FULL: Final = Reason("disk_full", "the disk is full")
 STALE: Final = Reason("data_too_old", "its data is older than observer.maxStaleness")
 """The reason of an observer that has a role, and refuses all clients even so."""
+SYNCHRONIZING: Final = Reason("synchronizing", "it takes over the leader's data")
+PEER_SILENT: Final = Reason("process_silent", "the peer process is restarting, or does not answer")
+LEADER_ONLY: Final = Reason("leader_only", "it is the leader, and leaderServes=no is set")
+"""The reason of a healthy server that takes no clients on purpose."""
+STEPS: Final = frozenset(
+    ("storage_starting", "connecting", "awaiting_followers", "synchronizing", "catching_up",
+     "loading_tree")
+)  # fmt: skip
+"""The codes of the steps that a healthy server passes on its way into service."""
+OWN_FAILURES: Final = frozenset(
+    ("snapshot_failed", "join_failed", "process_failing", "duplicate_id")
+)
+"""The codes of failures that a quorum of other servers does not end."""
 
 _BEGINNINGS_UP_TO_1_1: Final = {
     "no leader": "no_leader",

@@ -89,7 +89,7 @@ def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:
     assert server.asked()["hindrance_code"] == "disk_full"
     assert server.peer.driver.core is None
     server.hears(opened(2))
-    assert server.asked()["hindrance"] == ""
+    assert server.asked()["hindrance_code"] == "no_leader"
     assert server.peer.driver.core is not None
 
 

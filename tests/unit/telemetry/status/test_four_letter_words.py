@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +14,7 @@ from zkd.telemetry.status import four_letter_words
 from zkd.telemetry.status.answers import ConnectionStats, FrontEnd, Gathered, Peer, StorageStats
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.four_letter_words import render
+from zkd.telemetry.status.reasons import PEER_SILENT
 
 
 @pytest.fixture(autouse=True)
@@ -125,21 +125,11 @@ def test_a_server_that_does_not_serve_says_so(word: str, config: configuration.C
     assert render(word, gathered(peer=peer(serving=False)), config) == answer
 
 
-@pytest.mark.parametrize(
-    ("state", "reason"),
-    [
-        (peer(serving=False, hindrance="why", hindrance_code="disk_full"), "disk_full"),
-        (peer(serving=False, state="looking"), "no_leader"),
-        (peer(serving=False, state="following - synchronization"), "synchronizing"),
-    ],
-)
-def test_srvr_says_why_a_server_does_not_serve(
-    state: Peer, reason: str, config: configuration.Config
-) -> None:
+def test_srvr_says_why_a_server_does_not_serve(config: configuration.Config) -> None:
+    state = peer(serving=False, hindrance="why", hindrance_code="disk_full")
     first, second, third = lines("srvr", gathered(peer=state), config)
     assert first == four_letter_words.NOT_SERVING
-    assert re.fullmatch(f"Reason: {state.get('hindrance', '.+')}", second)
-    assert third == f"Code: {reason}"
+    assert (second, third) == ("Reason: why", "Code: disk_full")
     assert lines("mntr", gathered(peer=state), config) == [first]
 
 
@@ -465,6 +455,8 @@ def test_without_storage_sizes_are_unknown(config: configuration.Config) -> None
 def test_a_silent_peer_means_not_serving(config: configuration.Config) -> None:
     assert lines("srvr", gathered(peer=None, missing=("peer",)), config) == [
         "This ZooKeeper instance is not currently serving requests",
+        f"Reason: {PEER_SILENT}",
+        "Code: process_silent",
         "Missing process: peer",
         "peer did not answer in time",
     ]

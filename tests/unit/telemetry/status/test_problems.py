@@ -16,7 +16,7 @@ from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import Symptoms, problems
-from zkd.telemetry.status.reasons import DISK_FULL, STALE
+from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
 
 ROOT = Path(__file__).parents[4]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
@@ -221,3 +221,17 @@ def test_a_small_volume_is_judged_by_its_size(
     other = member(2, disk_free_bytes=165 << 20, disk_total_bytes=200 << 20)
     for form in (metrics, monitor(metrics)):
         assert codes(Symptoms(metrics=form, members=[other])) == ["disk_low"] * is_low
+
+
+@pytest.mark.parametrize("role", ["looking", "follower"])
+def test_a_problem_has_the_code_of_the_servers_reason(role: str) -> None:
+    reason, refused = Reason("join_failed", "WHY"), Reason("reload_refused", "")
+    found = problems(Symptoms(serving=False, role=role, reason=reason, complaints=[refused]))
+    assert [problem.code for problem in found] == ["not_serving", "complaint"]
+    assert [problem.as_reason().code for problem in found] == ["join_failed", "reload_refused"]
+
+
+def test_a_leader_that_takes_no_clients_on_purpose_has_no_problem() -> None:
+    leader = member(1, role="leader", serving=False, reason_code=LEADER_ONLY.code)
+    members = [leader, member(2), member(3)]
+    assert codes(Symptoms(serving=False, role="leader", reason=LEADER_ONLY, members=members)) == []

@@ -37,7 +37,8 @@ def test_the_sentences_of_release_1_1_get_their_codes(label, text, code):
 
 @pytest.mark.parametrize("kept", [0, 12])
 def test_the_clients_that_still_read_are_counted(kept):
-    state = Gathered([{"kept": kept}], {"serving": False, "state": "looking"}, None, [])
+    peer = {"serving": False, "hindrance": "why", "hindrance_code": "no_leader"}
+    state = Gathered([{"kept": kept}], peer, None, [])
     srvr = render("srvr", state, config.load(None)).decode()
     assert [reason.code for reason in reasons_in(srvr, REASON)] == ["no_leader"]
     without_sentence = "\n".join(line for line in srvr.split("\n") if not line.startswith(REASON))

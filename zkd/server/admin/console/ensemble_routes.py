@@ -23,6 +23,7 @@ from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membersh
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
 from zkd.ops.local.members import Replies
+from zkd.ops.reasons import reason_fields
 from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.samples import typical
@@ -34,12 +35,12 @@ from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.events import text_without_paths
 from zkd.telemetry.status.health import FEED, lag
-from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, Symptoms, problems
+from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, Symptoms, is_absent, problems
 
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
      "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", "clock_ahead_ms",
-     *FEED)
+     "reason", "reason_code", *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 PROBLEM_EVENTS_EVERY_S: Final = 10.0
@@ -54,7 +55,7 @@ def overview(call: Call) -> Json:
     members, replies = _members(call, state, metrics)
     samples = console.monitor.samples(minutes=1)
     rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
-    absent = [card for card in members if card["serving"] is False or card["role"] == "read-only"]
+    absent = [card for card in members if is_absent(card) or card["role"] == "read-only"]
     events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
     if absent and call.config.distributed:
         own = {call.config.my_id or 0: contacts_in(events, now_ms)}
@@ -143,6 +144,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
         facts |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
         facts["zxid"] = hexadecimal(peer["zxid"])
         facts |= {name: value for name, value in peer.items() if name in FEED}
+    facts |= reason_fields("reason", state.hindrance)
     if latency := metrics.get("latency"):
         facts["latency_ms"] = round(latency[1] / latency[0], 4)
     return facts | fullest_disk(config)

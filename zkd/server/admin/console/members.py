@@ -18,9 +18,11 @@ from zkd.config.servers import Endpoint, ServerLine
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.ops.local import members
 from zkd.ops.local.members import Replies
+from zkd.ops.reasons import reason_fields
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.telemetry.status.contacts import Contacts
+from zkd.telemetry.status.reasons import LEADER_ONLY, REASON, reasons_in
 
 ANSWER_WITHIN_S: Final = 1.5
 ANSWER_BYTES_MAX: Final = 1 << 20
@@ -31,7 +33,9 @@ MNTR_EVERY_S: Final = 30.0
 def srvr_facts(text: str) -> dict[str, Any]:
     """The fields of a member in an answer to `srvr`; none if the word was refused."""
     if NOT_SERVING in text:
-        return {"role": "looking", "serving": False}
+        reason = next(iter(reasons_in(text, REASON)), None)
+        role = "leader" if reason and reason.code == LEADER_ONLY.code else "looking"
+        return {"role": role, "serving": False} | reason_fields("reason", reason)
     values = values_in(text, ":")
     try:
         return {

@@ -18,6 +18,7 @@ from typing import Any, Final
 from tornado.httpserver import HTTPServer
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 
+from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
 from zkd.base.system import lookups, network
 from zkd.config.tls.contexts import admin_context
@@ -26,6 +27,7 @@ from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.routes import AdminApplication
 from zkd.telemetry.metrics.descriptors import Reserve
 
+TASK: Final = "Opening the admin server's port"
 RETRY_S: Final = 2.0
 UNLIMITED_S: Final = 10 * 365 * 86_400.0
 """The idle timeout if admin.idleTimeout is 0."""
@@ -95,8 +97,11 @@ class WebServer:
         warned = False
         while not self._ending.is_set():
             try:
-                return network.listen(network.local(await lookups.resolve(host, number)))
+                listeners = network.listen(network.local(await lookups.resolve(host, number)))
+                BACKGROUND.clear(TASK)
+                return listeners
             except OSError as error:
+                BACKGROUND.failed(TASK, error)
                 if not warned:
                     taken = error.errno == errno.EADDRINUSE
                     key, value = ("Port", "free port") if taken else ("Address", "local address")

@@ -185,6 +185,7 @@ class QueryHandler:
             "serving": self._grant.serving,
             "kept": len(self._resumption.kept),
             "reload_refused": self._child.reload_refused,
+            "failing": self._child.failing,
         }
 
     def _sample(self) -> dict[str, Any]:
@@ -205,6 +206,7 @@ class QueryHandler:
             "outstanding": self._to_peer.in_flight,
             "kept": len(self._resumption.kept),
             "reload_refused": self._child.reload_refused,
+            "failing": self._child.failing,
         }
 
     # -- metrics --------------------------------------------------------------------------------

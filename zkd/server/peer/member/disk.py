@@ -341,6 +341,10 @@ class Disk:
 
     # -- the tree ------------------------------------------------------------------------------
 
+    def applied_zxid(self) -> int:
+        """Return how far the tree that is being loaded has come, or else the tree file."""
+        return self._tree_zxid if self._loading is None else self._loading.tree.zxid
+
     def reload(self) -> None:
         """Discard the tree, and load it again from the tree file and the log."""
         self._drop()

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.attempts import Attempts
 from zkd.server.peer.member import read_only, settings
 from zkd.server.peer.member.claims import Confirmations
 from zkd.server.peer.member.disk import Disk, LogHistory
@@ -104,6 +105,11 @@ class Lifecycle:
         """Whether this server knows no leader."""
         self.looking_since = 0.0
         self.led_since = 0.0
+        self.role_since = 0.0
+        self.attempts = Attempts()
+        """The roles that have ended before this server could serve in them."""
+        self.needs_snapshot = False
+        """Whether the Zab core has begun with data that a leader must replace."""
         self.disk_full = False
         self._trusted = True
         """False if the data on disk is unusable for voting until a snapshot replaces it."""
@@ -178,6 +184,7 @@ class Lifecycle:
             identity=self.identity.read(blank=blank),
             progress=self._progress.latest,
         )
+        self.needs_snapshot = not (stored.trusted and stored.sound)
         if self._history is None:
             self._history = LogHistory(self._config)
         known = self._configurations
@@ -225,11 +232,17 @@ class Lifecycle:
         if self._driver.core is None:
             return
         self._log.warning("member.ends", reason=reason)
+        self._count_failure(reason)
         self._driver.end()
         self.looking = True
         self._metrics.role(ServerState.LOOKING)
         self._role_over(keep=keep)
         self.disk.end()
+
+    def _count_failure(self, reason: str) -> None:
+        """Count the end of a role as a failed attempt, unless the role has served."""
+        if not self.looking and self._service.role is None:
+            self.attempts.failed(reason)
 
     # -- data that is wrong or damaged ---------------------------------------------------------
 
@@ -263,6 +276,7 @@ class Lifecycle:
 
     def _snapshot_installed(self, zxid: int) -> None:
         self._trusted = True
+        self.needs_snapshot = False
         self.divergence.healed(zxid)
 
     def send_failed(self, error: Exception) -> None:
@@ -278,6 +292,7 @@ class Lifecycle:
 
     def _role_changed(self, output: o.RoleChanged) -> None:
         self.looking = output.role is ServerState.LOOKING
+        self.role_since = monotonic()
         self._metrics.role(output.role)
         if self._driver.core is not None:
             self._metrics.left_by_voters(self._driver.core.state.disloyal)
@@ -309,7 +324,9 @@ class Lifecycle:
         if not network.remote.agreed:  # between regions, progress extends initLimit
             settings.warn_of_slow_sync(took_ms, self._config)
         network.remote.discard_received()
-        network.transfers.failure = ""
+        self.needs_snapshot = False
+        self.attempts.clear()
+        network.transfers.receipts.clear()
         network.connector.retry_delay.kept()
         core = self._driver.core  # the role may have ended in the step in which it began to serve
         after = self._succession.serves(core.role) if core and core.role else "election"
@@ -364,6 +381,7 @@ class Lifecycle:
         write = self._log.debug if self.conflict.repeats else self._log.warning
         write("quorum.warning", what=output.text)
         if output.role_over is not None:
+            self._count_failure(output.role_over)
             code = self._network.links.take_loss()
             if not self.conflict.repeats:
                 logs.note("warning", "member.role_over", reason=output.role_over, code=code)

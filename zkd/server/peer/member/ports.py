@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import RELAYED_VERSION, Status
@@ -65,6 +66,7 @@ class LearnerPorts:
         self._addresses = addresses
         self._tasks = tasks
         self.relay = RelayPort(loop, config, driver, link_settings, links, addresses, tasks)
+        self.binds = self.relay.binds
         self._listener: LearnerListener | None = None
         self._own_addresses: Callable[[Config], list[Address]] = settings.quorum_addresses
         """Returns the addresses on which the present role listens."""
@@ -141,8 +143,10 @@ class LearnerPorts:
             addresses = self._own_addresses(self._config)
             try:
                 await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+                self.binds.clear()
                 return
             except OperatorError as e:
+                self.binds.failed(e.what)
                 log.error("quorum.bind_failed", **e.fields())
             await asyncio.sleep(BIND_AGAIN_S)
 
@@ -180,6 +184,8 @@ class RelayPort:
         self._addresses = addresses
         self._tasks = tasks
         self.opened = False
+        self.binds = Attempts()
+        """The failures to listen for learners, in any role."""
         self._until = 0.0
         self._opening: asyncio.Task[None] | None = None
         self._tried = asyncio.Event()
@@ -232,8 +238,10 @@ class RelayPort:
             try:
                 addresses = settings.quorum_addresses(config)
                 await self._listener.start(addresses, everywhere=config.quorum_listen_on_all_ips)
+                self.binds.clear()
                 return
             except OperatorError as e:
+                self.binds.failed(e.what)
                 if not self._tried.is_set():
                     log.error("quorum.bind_failed", **e.fields())
             finally:

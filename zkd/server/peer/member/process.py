@@ -123,7 +123,7 @@ class MemberProcess:
     async def main(self) -> None:
         """Open the election port, serve until the process must stop, and close all ports."""
         loop, child = self.loop, self.child
-        await self.network.election.port.start()
+        await self.network.election.port.start(child.retrying)
         loop.add_reader(self.inbox.fd, self._on_inbox)
         loop.add_reader(child.control.fileno(), self._on_control)
         child.ready()

@@ -17,13 +17,14 @@ from zkd.config.derived import staleness_s
 from zkd.server.child import Child
 from zkd.server.peer.member.driver import Driver, now_ms
 from zkd.server.peer.member.hindrances import election_blocker
+from zkd.server.peer.member.joining import is_long_election, why_not_joined
 from zkd.server.peer.member.lag import Behind, LearnerMonitor
 from zkd.server.peer.member.leader_move import LeaderMove
 from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.service import ClientService
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
-from zkd.telemetry.status.reasons import DISK_FULL, STALE
+from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.learner_handler import FORWARDING, relayed
@@ -40,9 +41,6 @@ if TYPE_CHECKING:
 
 READ_ONLY: Final = "read-only"
 
-REFUSED_S: Final = 10.0
-"""For how long an election's status still shows that the last leader's epoch was too low to follow.
-The election usually finds the same leader again within that time."""
 _MODES: Final = {
     ServerState.LEADING: "leader",
     ServerState.FOLLOWING: "follower",
@@ -264,8 +262,7 @@ class MemberStatus:
         text = f"{name} at zxid {service.seen_zxid():#x}"
         if service.begun and not self._is_stale():
             return True, text
-        usual = "no leader" if name == "looking" else "synchronizing"
-        return False, f"Not serving, {text}: {self._hindrance().text or usual}"
+        return False, f"Not serving, {text}: {self._hindrance()}"
 
     def answer(self, query: Query) -> Reply:
         """Execute a query's command (reset, move the leader), if any, and return statistics."""
@@ -292,7 +289,7 @@ class MemberStatus:
         config, service, core = self._config, self._service, self._driver.core
         hindrance = self._hindrance()
         answer: dict[str, Any] = {
-            "accepting": service.begun and not self._is_stale(),
+            "accepting": (service.begun and not self._is_stale()) or hindrance == LEADER_ONLY,
             "hindrance": hindrance.text,
             "hindrance_code": hindrance.code,
             "zxid": service.seen_zxid(),
@@ -313,7 +310,7 @@ class MemberStatus:
         return answer
 
     def _hindrance(self) -> Reason:
-        """Return what keeps this server from serving, such as a full disk, or NO_REASON."""
+        """Return what keeps this server from serving. Only a serving one has NO_REASON."""
         lifecycle, core = self._lifecycle, self._driver.core
         if lifecycle.disk_full:
             return DISK_FULL
@@ -321,21 +318,21 @@ class MemberStatus:
             return lifecycle.disk_stall.reason
         if self._is_stale():
             return STALE
-        if lifecycle.disk.is_behind and not lifecycle.looking:
-            return Reason("catching_up", "it is applying the transactions that it has missed")
-        if self._network.transfers.failure and not lifecycle.looking:
-            text = f"its last snapshot was not stored: {self._network.transfers.failure}"
-            return Reason("snapshot_failed", text)
         if self._child.progress:
             return Reason("storage_starting", self._child.progress)
-        if core is not None and not self._service.begun:
+        if core is None:
+            return Reason("storage_starting", "the storage process is opening the data")
+        if self._service.leads and not self._config.leader_serves:
+            return LEADER_ONLY
+        if not self._service.begun:
             blocker = election_blocker(core)
             if blocker.code:
                 return blocker
         if lifecycle.looking and (rejection := self._network.election.port.rejection()):
             return Reason("member_rejected", rejection)
-        outdated = lifecycle.looking and monotonic() - lifecycle.looking_since > REFUSED_S
-        return NO_REASON if outdated else lifecycle.conflict.reason
+        if lifecycle.conflict.reason.code and not is_long_election(lifecycle):
+            return lifecycle.conflict.reason
+        return NO_REASON if self._service.begun else why_not_joined(core, lifecycle, self._network)
 
     def _ensemble(self, *, forget: bool) -> dict[str, Any]:
         core = self._driver.core

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import apsw
 
 from zkd.base import budget
+from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.server.peer.wire.history import (
@@ -24,7 +25,12 @@ from zkd.server.peer.wire.history import (
     history,
     is_purged,
 )
-from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import (
+    SnapshotSettings,
+    generation_of,
+    receive_snapshot,
+    send_snapshot,
+)
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.files import TREES, tree_path
 from zkd.storage.space.survey import file_bytes
@@ -76,8 +82,10 @@ class SyncTransfers:
         self._send_failed = send_failed
         senders = budget.SNAPSHOT_SENDERS.of(settings.memory_budget) // SENDER_BYTES
         self._senders = asyncio.Semaphore(max(1, senders))
-        self.failure = ""
-        """Why this server could not store the last snapshot; empty once it serves."""
+        self.receipts = Attempts()
+        """The snapshots in a row that this server could not store."""
+        self._arriving: int | None = None
+        """The generation number of the snapshot that is being received, or None."""
         self._received: int | None = None
         """The generation number of a received snapshot that is not installed yet, or None."""
 
@@ -195,6 +203,7 @@ class SyncTransfers:
         try:
             if link.closed:
                 raise ConnectionError(link.reason)
+            self._arriving = generation_of(self._settings.log_dir) + 1
             if link in self._remote.opening:
                 following = await self._remote.receive_snapshot(link)
             else:
@@ -202,12 +211,25 @@ class SyncTransfers:
                 self._received = (await receive_snapshot(link, zxid, self._settings)).generation
         except (OSError, OperatorError, apsw.Error) as e:
             outcome = i.SnapshotFailed(str(e))
-            self.failure = e.what if isinstance(e, OperatorError) else ""
+            if isinstance(e, OperatorError):
+                self.receipts.failed(e.what)
+            else:  # the connection has failed, which the end of the role reports
+                self.receipts.clear()
+        else:
+            self.receipts.clear()
+        self._arriving = None
         held = [*self._links.release(conn), following]
         if role != self._links.role_number:
             self._remove_received()
         if self._driver.core is core:
             self._driver.feed(outcome, *[i.Received(conn, packets) for packets in held if packets])
+
+    def stored_bytes(self) -> int | None:
+        """Return the size of the snapshot that is being received; None without one. The protocol
+        does not announce the final size."""
+        if self._arriving is None:
+            return None
+        return file_bytes(tree_path(self._settings.data_dir, self._arriving))
 
     def installing(self) -> None:
         """Leave the received snapshot's file to storage, which is about to install it."""

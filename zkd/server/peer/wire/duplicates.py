@@ -40,6 +40,8 @@ OFTEN: Final = 3
 OFTEN_S: Final = 60.0
 NAME_AGAIN_S: Final = 60.0
 """The minimum seconds between two log entries about the same duplicate server ID."""
+SHOWN_S: Final = 1.5 * NAME_AGAIN_S
+"""For how long the status names a second server with this server's ID."""
 RESOLVE_S: Final = 2.0
 NOT, HOST, EXACT = 0, 1, 2
 """How an address matches the configured ones: not at all, by host only, or by host and port."""
@@ -134,6 +136,11 @@ class Duplicates:
         """The longest time from a server's attempt to connect until the end of the handshake."""
         self.replacements: defaultdict[int, Replacements] = defaultdict(Replacements)
         """The recent reconnections of each member, by server ID."""
+        self._finding, self._found_at = "", 0.0
+
+    def recent(self) -> str:
+        """Return the sign of another server with this server's ID, if there is a recent one."""
+        return self._finding if self._loop.time() < self._found_at + SHOWN_S else ""
 
     def examines(self, peer: ElectionPeer, new: ElectionConnection, initial: Initial) -> bool:
         """Check in the background for two servers with one ID if `new` replaces an old or often
@@ -239,6 +246,8 @@ class Duplicates:
 
     def _name_other(self, other: Address, seen_by: int) -> None:
         sid = self._my_id
+        self._finding = f"another server also has the ID {sid}: correct its or this server's myid"
+        self._found_at = self._loop.time()
         log.error("election.duplicate_id", per=sid, sid=sid, other=show(other), seen_by=seen_by)
 
     async def check_own_address(self, addresses: Sequence[Address]) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, cast
 
+from zkd.base.attempts import Attempts
 from zkd.base.escape import printable
 from zkd.base.jute import election, member_questions
 from zkd.base.jute.codec import Malformed
@@ -70,6 +71,7 @@ class ElectionPeer:
     expected: bool = False
     """Whether server `sid`, which has a lower ID, waits for the local server to connect back."""
     failures: int = 0
+    dials: Attempts = field(default_factory=Attempts)
     not_before: float = 0.0
     timer: asyncio.TimerHandle | None = None
 

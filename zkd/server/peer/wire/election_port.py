@@ -75,12 +75,13 @@ class ElectionNet:
         self.tasks = sockets.Tasks(loop)
         self._next_anonymous = -1
         self._rejections: dict[int, str] = {}
-        self._duplicates = Duplicates(loop, settings, self)
+        self.duplicates = Duplicates(loop, settings, self)
         self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
         """Returns the handler for a member's connection for questions; if None, refuse all."""
         self.closed = False
 
-    async def start(self) -> None:
+    async def start(self, retrying: Callable[[str], None] = lambda error: None) -> None:
+        """Listen. `retrying` gets the error before each further attempt. Raises OperatorError."""
         settings = self.settings
         tries = 0
         while True:
@@ -90,17 +91,19 @@ class ElectionNet:
             except OSError as e:
                 tries += 1
                 log.error("election.bind-failed", attempt=tries, error=str(e))
+                what = f"cannot bind the election port: {e.strerror}"
                 if tries == settings.bind_retry:
                     raise OperatorError(
-                        f"cannot bind the election port: {e.strerror}",
+                        what,
                         ", ".join(map(show, settings.addresses)),
                         "check that the address belongs to this machine and that the port is free",
                         code=bind_code(e),
                     ) from e
+                retrying(what)
             await asyncio.sleep(sockets.BIND_PAUSE_S)
         self._acceptor = sockets.Acceptor(self.loop, socks, settings.options, self._accepted)
         if settings.listen_on_all:
-            self.tasks.spawn(self._duplicates.check_own_address(settings.addresses))
+            self.tasks.spawn(self.duplicates.check_own_address(settings.addresses))
 
     async def move(self, addresses: Sequence[Address]) -> None:
         """Listen on other addresses, and announce them. Connections stay. Raises OperatorError."""
@@ -168,6 +171,15 @@ class ElectionNet:
             if sid in self._members:
                 return f"server {sid} and this server cannot connect: {reason}"
         return ""
+
+    def silence(self, sid: int) -> str:
+        """Return why this server has no vote of server `sid`, or "" if it has one."""
+        peer = self._peers.get(sid) or ElectionPeer(sid)
+        if peer.connection is not None:
+            return "" if peer.heard else f"server {sid} is connected, but has sent no vote"
+        if peer.dials.count:
+            return peer.dials.after(f"server {sid} is unreachable")
+        return f"server {sid} has not connected to this server's election port"
 
     def addresses(self, sid: int) -> Sequence[Address]:
         """Return a member's election addresses; empty for a server that is in no configuration."""
@@ -282,7 +294,10 @@ class ElectionNet:
         peer.dialing = False
         self._pause(peer)
         if reason:
+            peer.dials.failed(reason)
             log.warning("election.unreachable", per=peer.sid, sid=peer.sid, reason=reason)
+        else:
+            peer.dials.clear()
         if (peer.slot is not None or peer.expected) and peer.connection is None:
             self._connect(peer)  # when the back-off is over
         self._forget_stranger(peer)
@@ -329,7 +344,7 @@ class ElectionNet:
         if sid == election.ANONYMOUS:
             sid, self._next_anonymous = self._next_anonymous, self._next_anonymous - 1
         elif sid == my_id:
-            self._duplicates.of_this_server(connection)
+            self.duplicates.of_this_server(connection)
             connection.refuse(f"it claims this server's ID, {my_id}")
             return
         if sid not in self._members and sid not in self._peers:
@@ -341,7 +356,7 @@ class ElectionNet:
                 )
                 return
         peer = self._peer(sid)
-        if not self._duplicates.examines(peer, connection, initial):
+        if not self.duplicates.examines(peer, connection, initial):
             self.welcome(peer, connection, initial)
 
     def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
@@ -373,6 +388,7 @@ class ElectionNet:
         old, peer.connection = peer.connection, connection
         connection.peer, peer.heard = peer, b""
         connection.settled_at = self.loop.time()
+        peer.dials.clear()
         peer.announced, peer.expected = (), False
         peer.failures, peer.not_before = 0, 0.0
         if old is not None:
@@ -386,7 +402,7 @@ class ElectionNet:
         self._rejections.pop(peer.sid, None)
         if len(message) >= election.MESSAGE_MIN:
             peer.heard = message
-        if not self._duplicates.warned(peer, message):
+        if not self.duplicates.warned(peer, message):
             self.events.on_message(peer.sid, message)
 
     def opened(self, connection: ElectionConnection) -> None:

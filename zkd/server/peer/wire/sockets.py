@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import socket
 import ssl
 import struct
@@ -246,7 +247,8 @@ async def _dial_place(
         await loop.sock_connect(sock, place.address)
     except OSError as e:
         sock.close()
-        reason = str(e)  # the exception itself would form a cycle with this frame
+        # The exception itself would form a cycle with this frame, and its text has no cause.
+        reason = os.strerror(e.errno) if e.errno and e.errno > 0 else str(e)
     except BaseException:
         sock.close()
         raise

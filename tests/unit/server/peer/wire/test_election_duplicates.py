@@ -72,7 +72,7 @@ def test_the_server_at_the_configured_address_keeps_its_connections(
                 addresses["true"] = f"{LOCAL}:{group.members[2][0][1]}"
                 addresses["other"] = f"{LOCAL}:{other.listening[0][1]}"
 
-                seen = [group.nets[sid]._duplicates.replacements[2] for sid in (1, 3)]
+                seen = [group.nets[sid].duplicates.replacements[2] for sid in (1, 3)]
 
                 def named() -> bool:
                     other.send(1, b"false vote")

@@ -288,7 +288,7 @@ def test_a_learner_waits_for_the_leader_to_listen(on_loop: OnLoop) -> None:
         loop = asyncio.get_running_loop()
         port, dead = free_port(), free_port()
         both = [(LOCAL, dead), (LOCAL, port)]
-        with pytest.raises(OSError, match="Connect call failed"):
+        with pytest.raises(OSError, match="Connection refused"):
             await connect(loop, both, LinkSettings(), Events(), within_s=5, tries=2, pause_s=0.01)
         events, mine = Events(), Events()
         listener = LearnerListener(loop, LinkSettings(), events)

@@ -88,6 +88,7 @@ function service(overview, away) {
   const own = overview?.members.find(({ self }) => self);
   if (away) return ["critical", "not responding"];
   if (own?.serving == null) return ["", "state unknown"];
+  if (own.reason_code === "leader_only") return ["good", "leading, without clients"];
   if (!own.serving) return ["critical", "not serving"];
   return own.role === "read-only" ? ["warning", "serving only reads"] : ["good", "serving"];
 }

@@ -1,0 +1,151 @@
+"""`zkd status` alone names the cause for which a server does not serve, and the others agree."""
+
+from __future__ import annotations
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from tests.harness import servers
+from tests.harness.ensemble import Ensemble, member
+from tests.harness.process_tree import still
+from tests.harness.servers import free_port
+from tests.harness.waiting import until
+from tests.harness.words import four_letters
+from tests.integration.conftest import RunZkd
+from zkd.testing import Server
+
+QUORUM_PORT, ELECTION_PORT = 1, 2
+"""The positions in a server line."""
+
+
+def shown(run_zkd: RunZkd, server: Server, code: str, *facts: str) -> None:
+    """Wait until `zkd status` gives a reason or a problem with this code and these facts."""
+    seen: dict[str, Any] = {}
+
+    def is_shown() -> bool:
+        nonlocal seen
+        (seen,) = json.loads(run_zkd("status", server.hosts, "--json")[1])["servers"]
+        texts = dict(zip(seen.get("problems_codes", ()), seen.get("problems", ()), strict=True))
+        texts[seen.get("code")] = seen["error"]
+        return code in texts and all(fact in texts[code] for fact in facts)
+
+    until(is_shown, why=lambda: seen)
+
+
+def occupied(ensemble: Ensemble, sid: int, position: int) -> socket.socket:
+    """Listen on a port of a member, and never answer."""
+    return socket.create_server(("127.0.0.1", int(ensemble.lines[sid].split(":")[position])))
+
+
+def with_console(ensemble: Ensemble, sid: int) -> int:
+    port = free_port()
+    ensemble.put(sid, **{"admin.enableServer": True, "admin.serverPort": port})
+    return port
+
+
+def overview(port: int) -> dict[str, Any]:
+    with urlopen(f"http://127.0.0.1:{port}/api/v1/overview", timeout=30) as answer:
+        return json.load(answer)
+
+
+def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False, **{"jute.maxbuffer": 8 << 20}) as ensemble:
+        small, console = ensemble.put(1, **{"jute.maxbuffer": 1 << 20}), with_console(ensemble, 3)
+        ensemble.start(3)
+        shown(run_zkd, ensemble.servers[3], "no_leader", "server 1", "server 2", "refused")
+        ensemble.start(2)
+        ensemble.all_serve()
+        client = ensemble.client(3)
+        client.create("/hidden", b"x" * 2_200_000)
+        ensemble.start(1)
+        shown(run_zkd, small, "snapshot_failed", "jute.maxbuffer")
+        assert "hidden" not in four_letters(small.port, "srvr")
+        hosts = ",".join(server.hosts for server in ensemble.servers.values())
+        until(lambda: "snapshot_failed" in run_zkd("ensemble", "status", hosts, "--json")[1])
+        until(lambda: "jute.maxbuffer" in run_zkd("doctor", small.hosts)[1])
+        (problem,) = until(
+            lambda: [one for one in overview(console)["problems"] if "maxbuffer" in one["text"]]
+        )
+        assert (problem["member"], problem["reason_code"]) == (1, "snapshot_failed")
+
+
+@pytest.mark.slow("repetitions")
+def test_a_quorum_port_that_is_taken_or_wrong_is_named(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False) as ensemble:
+        with occupied(ensemble, 3, QUORUM_PORT):
+            ensemble.start(2, 3)
+            shown(run_zkd, ensemble.servers[3], "quorum_port_failed", "in use")
+            shown(run_zkd, ensemble.servers[2], "connecting", "server 3")
+        ensemble.all_serve()
+        leader, wrong = ensemble.leader(), str(free_port())
+        parts = ensemble.lines[leader].split(":")
+        parts[QUORUM_PORT] = wrong
+        astray = ensemble.put(1, **{f"server.{leader}": ":".join(parts)})
+        ensemble.start(1)
+        shown(run_zkd, astray, "join_failed", wrong, "refused")
+
+
+def test_a_process_that_hangs_or_cannot_start_is_named(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False) as ensemble:
+        server = ensemble.put(1, electionPortBindRetry=0)
+        with occupied(ensemble, 1, ELECTION_PORT) as listener, server.beginning():
+            shown(run_zkd, server, "process_failing", "peer", "election port", "in use")
+            listener.close()
+        shown(run_zkd, server, "no_leader")
+        with still(server, "peer"):
+            shown(run_zkd, server, "process_silent", "peer")
+        log = server.data_dir / "transactions.db"
+        log.rename(server.data_dir / "away")
+        log.mkdir()
+        server.kill("storage")
+        shown(run_zkd, server, "process_failing", "storage")
+
+
+@pytest.mark.slow("repetitions")
+def test_a_second_server_with_the_same_id_is_named(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False) as ensemble:
+        ensemble.servers[2].close()
+        swapped = ensemble.lines | {1: ensemble.lines[2], 2: ensemble.lines[1]}
+        ensemble.servers[2] = member(1, swapped, {})
+        ensemble.start(1, 2)
+        shown(run_zkd, ensemble.servers[2], "duplicate_id", "myid")
+
+
+@pytest.mark.slow("repetitions")
+def test_a_leader_without_clients_is_no_failure(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False, leaderServes="no") as ensemble:
+        console = with_console(ensemble, 3)
+        ensemble.start(2, 3)
+        leader = ensemble.servers[3]
+        shown(run_zkd, leader, "leader_only", "leaderServes")
+        ensemble.start(1)
+        ensemble.serving(1, 2)
+        hosts = ",".join(server.hosts for server in ensemble.servers.values())
+        assert run_zkd("status", leader.hosts)[0] == 1, "clients cannot use it"
+        until(lambda: run_zkd("doctor", hosts)[0] == 0, why=lambda: run_zkd("doctor", hosts))
+        until(lambda: json.loads(run_zkd("ensemble", "status", hosts, "--json")[1])["may_be_lost"])
+        outages = {"not_serving", "member_not_serving", "quorum_at_risk"}
+        until(lambda: outages.isdisjoint(one["code"] for one in overview(console)["problems"]))
+
+
+def test_failing_background_tasks_show_their_errors(
+    run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.nice", lambda _: 0)
+    port, store = free_port(), tmp_path / "store"
+    store.write_text("echo Service Unavailable >&2; exit 1")
+    settings = {"admin.enableServer": True, "admin.serverPort": port}
+    settings |= {f"backup.{verb}": f"sh {store} {{name}}" for verb in ("put", "get")}
+    settings |= {"backup.list": f"sh {store}"}
+    with socket.create_server(("127.0.0.1", port)) as listener, servers.Server(settings) as server:
+        assert [run_zkd("backup", server.config)[0] for _ in range(3)] == [2, 2, 2]
+        shown(run_zkd, server, "backup_failed", "attempts: 3", "Service Unavailable")
+        shown(run_zkd, server, "task_failing", "in use")
+        assert "failing" not in four_letters(server.port, "mntr")
+        listener.close()
+        until(lambda: "task_failing" not in run_zkd("status", server.hosts, "--json")[1])
