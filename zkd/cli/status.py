@@ -17,11 +17,18 @@ from zkd.cli import options, tables, terminal
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.checkup import awaited_statuses
+from zkd.ops.ensemble.member import short_version
 
-COLUMN_MIN = 14
-"""Below this width the columns of the table are hard to read."""
 TITLE_WIDTH = 22
-GAP = "  "
+CELL_MAX = 22
+"""The longest reason that stands in a table of several servers. A longer one follows the table."""
+PIPE_WIDTH = 100
+"""The width of the screen on which the output of a pipe is presumably read."""
+COMPARED = frozenset(
+    ("mode", "version", "uptime_ms", "zxid", "node_count", "data_bytes", "sessions", "connections",
+     "watch_count", "outstanding")
+)  # fmt: skip
+"""The facts in a table of several servers."""
 
 
 @click.command()
@@ -43,6 +50,9 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     It is "no" if the server serves no clients or does not respond. Problems lists anything else
     that needs attention, such as a tree without room to grow, damaged data or an old backup.
 
+    Several servers get a short table, with the reasons and problems below it. For all rows, name
+    one server or use --json.
+
     The command uses four-letter commands, so it also works with Apache ZooKeeper as far as the
     whitelist allows.
 
@@ -51,8 +61,10 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     statuses = awaited_statuses(target, wait)
     if as_json:
         options.print_json({"servers": [server.as_object() for server in statuses]})
+    elif len(statuses) == 1:
+        _print_details(statuses[0])
     else:
-        print_table(statuses)
+        _print_comparison(statuses)
     raise SystemExit(0 if all(server.usable for server in statuses) else 1)
 
 
@@ -84,25 +96,29 @@ FACTS: Mapping[str, tuple[str, Callable[[Any], str]]] = {
 
 
 def rows(statuses: list[ServerStatus]) -> list[list[str]]:
-    """The table: the name of each fact, then its value of each server."""
-    table = [["Serving", *map(_serves, statuses)]]
-    for name, (title, show) in FACTS.items():
-        if any(name in s.facts for s in statuses):
+    """The table: the name of each fact, then its value of each server. Only a single server gets
+    all facts, its problems and its processes."""
+    is_brief = len(statuses) > 1
+    table = [["Serving", *map(_serves_briefly if is_brief else _serves, statuses)]]
+    facts = {**FACTS, "version": ("Version", short_version)} if is_brief else FACTS
+    for name, (title, show) in facts.items():
+        if any(name in s.facts for s in statuses) and (name in COMPARED or not is_brief):
             table.append(
                 [title, *(show(s.facts[name]) if name in s.facts else "" for s in statuses)]
             )
         if name == "mode":
             table.append(["Latency min/avg/max ms", *(_latency(s.facts) for s in statuses)])
-    if any(s.facts.get("problems") for s in statuses):
-        table.append(["Problems", *(" ".join(s.facts.get("problems", ())) for s in statuses)])
-    for process in sorted({name for s in statuses for name in s.processes}):
-        table.append([process, *(_process(s.processes.get(process, {})) for s in statuses)])
-    return table
+    if is_brief:
+        return table
+    (server,) = statuses
+    if problems := server.facts.get("problems"):
+        table.append(["Problems", " ".join(problems)])
+    return table + [[name, _process(values)] for name, values in sorted(server.processes.items())]
 
 
 def _latency(facts: Mapping[str, Any]) -> str:
     values = [facts.get(f"latency_{which}_ms") for which in ("min", "avg", "max")]
-    return "/".join(f"{v:g}" for v in values if v is not None)
+    return "/".join(f"{round(v, 1):g}" for v in values if v is not None)
 
 
 def _process(values: Mapping[str, float]) -> str:
@@ -114,18 +130,23 @@ def _process(values: Mapping[str, float]) -> str:
     return ", ".join(parts)
 
 
+def _verdict(status: ServerStatus) -> str:
+    return "yes" if status.usable else "no writes" if status.serving else "no"
+
+
 def _serves(status: ServerStatus) -> str:
-    if not status.serving:
-        return f"no: {status.error}"
-    return "yes" if status.usable else f"no writes: {status.error}"
+    return "yes" if status.usable else f"{_verdict(status)}: {status.error}"
 
 
-def print_table(statuses: list[ServerStatus]) -> None:
-    """Print what fits into the terminal; in a pipe or file the table is as wide as it has to be."""
+def _serves_briefly(status: ServerStatus) -> str:
+    return text if len(text := _serves(status)) <= CELL_MAX else _verdict(status)
+
+
+def _print_framed(statuses: list[ServerStatus], room: int | None) -> bool:
+    """Print the table with a column for each server. Return False if it is wider than `room`."""
     from rich.console import Console
     from rich.table import Table
 
-    room = terminal.columns()
     console = Console(highlight=False)
     table = Table("", header_style="bold")
     for server in statuses:
@@ -133,55 +154,38 @@ def print_table(statuses: list[ServerStatus]) -> None:
     for row in rows(statuses):
         table.add_row(*map(tables.plain, row))
     console.width = tables.width_of(console, table)
-    if room is None or console.width <= room:
+    if fits := room is None or console.width <= room:
         console.print(table)
-    elif lines := _narrow(statuses, room):
-        print(*lines, sep="\n")
-    else:
-        _print_overview(statuses)
+    return fits
 
 
-def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
-    """The table without a frame, or nothing if the terminal is too narrow for its columns.
-
-    A value that is too long for its column is shown once if all servers have it, and otherwise on
-    a line for each server.
-    """
-    servers = [printable(server.server) for server in statuses]
-    column = (room - TITLE_WIDTH) // len(servers) - len(GAP)
-    if column < max(COLUMN_MIN, *map(terminal.width, servers)):
-        return []
-    lines = []
-    for title, *values in [["", *servers], *(map(printable, row) for row in rows(statuses))]:
-        if title == "Version":
-            values = [value.partition(", built on")[0] for value in values]
-        elif any(title in server.processes for server in statuses):
-            title, values = f"{title}: RAM, CPU", [value.removesuffix(" CPU") for value in values]
-        if max(map(terminal.width, values)) <= column:
-            if len(title) > TITLE_WIDTH:
-                lines.append(title)
-                title = ""
-            cells = (GAP + value + " " * (column - terminal.width(value)) for value in values)
-            lines.append(f"{title:<{TITLE_WIDTH}}{''.join(cells)}".rstrip())
-        elif len(set(values)) == 1:
-            head = f"{title:<{TITLE_WIDTH + 1}}"
-            lines += terminal.filled([head, *values[0].split()], room, TITLE_WIDTH + len(GAP))
-        else:
-            lines.append(title)
-            pairs = zip(servers, values, strict=True)
-            lines += (terminal.wrapped(f"  {at}: {value}", room) for at, value in pairs if value)
-    return lines
+def _print_details(server: ServerStatus) -> None:
+    """Print all rows of one server. A narrow terminal gets no frame, and folded values."""
+    room = terminal.columns()
+    if _print_framed([server], room) or room is None:
+        return
+    for row in [["", server.server], *rows([server])]:
+        title, value = map(printable, row)
+        words = [f"{title:<{TITLE_WIDTH + 1}}", *value.split()]
+        print(*terminal.filled(words, room, TITLE_WIDTH + 2), sep="\n")
 
 
-def _print_overview(statuses: list[ServerStatus]) -> None:
-    """Print one line for each server, with the values in which servers should not differ much."""
-    table = []
-    for server in statuses:
-        serves = "yes" if server.usable else "no writes" if server.serving else "no"
+def _print_comparison(statuses: list[ServerStatus]) -> None:
+    """Print a column for each server, or a line if the columns do not fit. The reasons and problems
+    follow, each only once."""
+    is_framed = _print_framed(statuses, terminal.columns() or PIPE_WIDTH)
+    if not is_framed:
         names = ("mode", "zxid", "node_count", "connections")
-        table.append([server.server, serves, *(server.facts.get(name, "") for name in names)])
-    tables.show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), table)
+        tables.show(
+            ("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"),
+            ([s.server, _verdict(s), *(s.facts.get(name, "") for name in names)] for s in statuses),
+        )
+    affected: dict[str, list[str]] = {}
     for server in statuses:
-        for text in filter(None, (server.error, *server.facts.get("problems", ()))):
-            terminal.say(f"{server.server}: {text}")
+        is_in_cell = is_framed and _serves_briefly(server) == _serves(server)
+        for text in (None if is_in_cell else server.error, *server.facts.get("problems", ())):
+            if text:
+                affected.setdefault(text, []).append(server.server)
+    for text, servers in affected.items():
+        terminal.say(f"{', '.join(servers)}: {text}")
     print("For details of one server: zkd status HOST:PORT")

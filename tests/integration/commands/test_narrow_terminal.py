@@ -85,10 +85,15 @@ def test_the_status_of_three_fits(server: Server) -> None:
     status, lines = again(lambda: on_terminal("status", ",".join([server.hosts] * 3)))
     text = "\n".join(lines)
     assert (status, max(map(len, lines)) <= 80) == (0, True), text
-    assert lines[0].split() == [server.hosts] * 3
-    assert len(lines) <= 28, text
-    assert str(server.data_dir) in text
+    assert text.count("standalone") == 3
+    assert len(lines) <= 24, text
     assert "built on" not in text
+
+
+def test_the_status_of_one_has_all_rows(server: Server) -> None:
+    _, lines = again(lambda: on_terminal("status", server.hosts))
+    assert max(map(len, lines)) <= 80
+    assert str(server.data_dir) in "\n".join(lines)
 
 
 def test_the_help_lists_every_command_in_a_group(run_zkd: RunZkd) -> None:

@@ -57,10 +57,25 @@ def test_the_table_has_a_column_a_server() -> None:
     table = {row[0]: row[1:] for row in rows([good, bad])}
     assert table["Serving"] == ["yes", "no: Connection refused"]
     assert table["Up"] == ["1 d 1 h", ""]
-    assert table["Latency min/avg/max ms"] == ["0/0.8714/7", ""]
+    assert table["Latency min/avg/max ms"] == ["0/0.9/7", ""]
     assert table["Data"] == ["2.0 KiB", ""]
-    assert table["Compiled"] == ["no: see `zkd version`", ""]
-    assert table["frontend 1"] == ["30.0 MiB, 1.2 s CPU", ""]
+    details = dict(rows([good]))
+    assert details["Compiled"] == "no: see `zkd version`"
+    assert details["frontend 1"] == "30.0 MiB, 1.2 s CPU"
+
+
+@pytest.mark.parametrize("count", [3, 5, 7])
+def test_an_ensemble_fits_a_screen_in_a_pipe(
+    count: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    healthy = {"srvr": SRVR, "mntr": MNTR, "conf": f"dataDir=/{'d' * 60}\n"}
+    reason = "a reason that is longer than any cell"
+    with answering(healthy) as good, answering({"srvr": f"No\n{REASON}{reason}\n"}) as bad:
+        assert cli.main(["status", ",".join([good] * (count - 1) + [bad])]) == 1
+    lines = capsys.readouterr().out.splitlines()
+    assert len(lines) <= 20
+    assert max(map(len, lines)) <= 80
+    assert any(bad in line and reason in line for line in lines)
 
 
 @pytest.mark.parametrize(
@@ -155,7 +170,7 @@ def test_many_servers_fit_into_a_terminal() -> None:
     assert max(map(len, shown)) <= 80
     assert shown[1].split() == [address, "yes", "standalone", "0x19", "6", "1"]
     assert shown[2].split() == [others[0], "no"]
-    assert f"{others[0]}: Connection refused" in [line.strip() for line in shown]
+    assert f"{', '.join(others)}: Connection refused" in " ".join(" ".join(shown).split())
 
 
 def test_what_a_server_says_does_not_reach_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
