@@ -35,7 +35,9 @@ class ShellCommand:
     text: str
     timeout_ms: int
     timeout_hint: str = (
-        "check that the destination is responding; if it is slow, increase backup.timeout"
+        "check that the destination is responding; if it is slow, increase backup.timeout. A "
+        "command that retries silently hides the error: limit its retries (rclone: "
+        "--low-level-retries 2)"
     )
 
     @contextlib.contextmanager
