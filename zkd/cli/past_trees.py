@@ -23,12 +23,15 @@ from zkd.ops.archive.history import Moment, Point
 from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import past_tree, subtree_nodes
+from zkd.ops.diagnosis.changed_words import changed_words
 from zkd.ops.diagnosis.znodes import DiffCounts, differences
 from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
 
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""
+LONG_LINE: Final = 120
+"""Lines with more characters are compared word by word."""
 
 
 @contextmanager
@@ -97,7 +100,7 @@ def show(
 @options.server(data=False)
 @options.from_backup()
 @options.timeline()
-@options.with_data("Also show the lines of data that differ.")
+@options.with_data("Also show the lines of data that differ, or the words of long lines.")
 @options.as_json()
 @unwound_on_sigterm()
 def diff(
@@ -149,7 +152,8 @@ def diff(
 
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:
-    """Return the removed lines after `-` and the added lines after `+`, safe for a terminal."""
+    """Return the removed lines after `-`, the added lines after `+`, and the changed words of long
+    lines after `~`, safe for a terminal."""
     whole = [f"{mark} {data_text(data)}" for mark, data in (("-", old), ("+", new)) if data]
     if is_omitted(old) or is_omitted(new):
         return whole
@@ -163,9 +167,16 @@ def data_lines(old: bytes | None, new: bytes | None) -> list[str]:
     if max(len(before), len(after)) <= LINES_COMPARED:
         pieces = list(difflib.SequenceMatcher(None, before, after).get_opcodes())
     return [
-        f"{mark} {printable(line)}"
+        printable(line)
         for what, begin, end, its_begin, its_end in pieces
         if what != "equal"
-        for mark, lines in (("-", before[begin:end]), ("+", after[its_begin:its_end]))
-        for line in lines
+        for line in _replacement(before[begin:end], after[its_begin:its_end])
     ]
+
+
+def _replacement(removed: list[str], added: list[str]) -> list[str]:
+    has_long_line = any(len(line) > LONG_LINE for line in (*removed, *added))
+    is_edited = has_long_line and removed and added
+    if is_edited and (excerpts := changed_words("\n".join(removed), "\n".join(added))):
+        return [f"~ {excerpt}" for excerpt in excerpts]
+    return [*(f"- {line}" for line in removed), *(f"+ {line}" for line in added)]
