@@ -67,6 +67,7 @@ TABLE = {
     "backup": Subcommand("backup", "Back up a server, once or continuously."),
     "backup list": Subcommand("backup", "Show what a backup can restore.", "listing"),
     "backup verify": Subcommand("backup", "Verify a backup by restoring it."),
+    "undo": Subcommand("undo", "Undo the last change or the deletion of a znode."),
     "restore": Subcommand("restore", "Restore the tree or a subtree to a point in time."),
     "migrate": Subcommand("migrate", "Replace this host's Apache ZooKeeper with zkd."),
     "import": Subcommand("apache_import", "Import Apache ZooKeeper data directories.", "import_"),
@@ -87,7 +88,7 @@ GROUPS = {
         "serve", "init", "config", "reload", "install-service", "container", "plugins",
     ),
     "Ensembles and security": ("ensemble", "leader", "shed", "tls", "users"),
-    "Read and change znodes": ("shell", "subtree", "cp", "du", "sql"),
+    "Read and change znodes": ("shell", "undo", "subtree", "cp", "du", "sql"),
     "Monitor and diagnose": (
         "status", "top", "sessions", "requests", "locks", "tenants", "timeline", "doctor", "check",
         "bench",
@@ -126,7 +127,7 @@ _ADVICE = {
     "delete del rm deleteall rmr": "To delete a znode, run `zkd shell delete PATH`. To delete a "
     "subtree, run `zkd shell deleteall PATH`.",
     "watch follow": "To follow a znode, run `zkd shell get --follow PATH`.",
-    "undo": "To undo the last change of a znode, run `zkd restore --path PATH --undo`.",
+    "revert undelete": "To undo the last change of a znode, run `zkd undo PATH`.",
     "getacl setacl acl": "To read or change an ACL, run `zkd shell getAcl PATH` or "
     "`zkd shell setAcl PATH ACL`.",
 }

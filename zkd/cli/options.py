@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
@@ -18,6 +19,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.config import kinds
 from zkd.ops.client.access import PASSWORD
@@ -53,6 +55,15 @@ def print_result(as_json: bool, value: object, *lines: str) -> None:
         print_json(value)
     elif lines:
         click.echo("\n".join(lines))
+
+
+def confirm(question: str, mend: str) -> None:
+    """Ask a question, and raise Abort unless the answer is yes. Without a terminal, raise
+    OperatorError with the advice `mend`."""
+    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+        what = "nothing was changed: confirmation is required"
+        raise OperatorError(what, "", mend, code="confirmation_required")
+    click.confirm(question, abort=True, err=True)
 
 
 # -- types -----------------------------------------------------------------------------------------
@@ -232,6 +243,7 @@ keep_sessions: Final = _flag(
     "--keep-sessions", text="Keep the sessions that are stored in the data."
 )
 replace: Final = _flag("--replace", text="Replace the server's data; the old files are kept.")
+only_missing: Final = _flag("--only-missing")
 accept_log_end: Final = _flag("--accept-log-end")
 empty: Final = _flag(
     "--empty", text="Move the existing data aside. `zkd restore --undo` restores it."

@@ -11,15 +11,19 @@ The options select one of four kinds of restore. zkd/ops/restore does the work.
 from __future__ import annotations
 
 import dataclasses
+import os
 import shlex
 from collections import Counter
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.system.termination import unwound_on_sigterm
@@ -33,7 +37,7 @@ from zkd.ops.local.processes import folder_of_server
 from zkd.ops.local.server_files import arguments_for, is_configuration
 from zkd.ops.reasons import reason_fields
 from zkd.ops.restore import live
-from zkd.ops.restore.last_change import last_change
+from zkd.ops.restore.last_change import LastChange, last_change
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.stopped import StoppedServer, is_running
@@ -154,9 +158,7 @@ class RestoreArguments:
 @options.from_backup("Restore from the backup that is configured in CONFIG.")
 @options.path("Restore only this subtree, on a running server.")
 @click.option("--live", "is_live", is_flag=True, help="Restore the whole tree on a running server.")
-@click.option(
-    "--only-missing", is_flag=True, help="With --path or --live: do not change existing znodes."
-)
+@options.only_missing("With --path or --live: do not change existing znodes.")
 @click.option(
     "--delete-ephemerals",
     is_flag=True,
@@ -174,7 +176,7 @@ class RestoreArguments:
     "--undo",
     "undoes",
     is_flag=True,
-    help="With --path: undo the last change or the deletion of that znode. Otherwise put back the "
+    help="With --path: like `zkd undo PATH --yes`. Otherwise put back the "
     "data that the last --replace moved aside, or the data in SOURCE.",
 )
 @click.option(
@@ -189,6 +191,8 @@ class RestoreArguments:
 def restore(**values: Any) -> None:
     """Restore the tree, or a subtree, to a point in time.
 
+    To undo a recent mistake, use `zkd undo PATH`, which shows its plan and asks first.
+
     SOURCE is a backup directory, a snapshot in any installed format, or a tree-N.db file. If it is
     the CONFIG or dataDir of another server, that server's history is used. Without SOURCE, the
     server's own history is used. A history requires --at or --before. A backup is restored to its
@@ -196,11 +200,6 @@ def restore(**values: Any) -> None:
 
     With --path or --live, the server must be running, and the changes are applied to its ensemble
     as ordinary transactions.
-
-    --path PATH --undo finds the point in time in the server's history. If the last change of PATH
-    set its data or ACL, only that znode is restored, so a second --undo repeats the change. If PATH
-    was deleted, its subtree is restored as it was before that session's consecutive deletions in
-    it, at most 10 s apart. A creation is not undone.
 
     Otherwise the server must be stopped. If it already has data, specify --replace or --keep-log.
     Nothing is deleted: the old files are moved to a replaced-* directory in dataDir, and `zkd
@@ -223,13 +222,42 @@ def restore(**values: Any) -> None:
     and listed, and the exit status is 1. A stopped server cannot be restored from that history.
     """
     args = RestoreArguments(**values)
-    args.check()
-    if not args.undoes:
-        _restore_source(args)
-    elif args.path is None:
-        _undo_replace(args)
-    else:
-        _undo_change(args)
+    with _hinting_at_path(args):
+        args.check()
+        if not args.undoes:
+            _restore_source(args)
+        elif args.path is None:
+            _undo_replace(args)
+        else:
+            _undo_change(args)
+
+
+@contextmanager
+def _hinting_at_path(args: RestoreArguments) -> Iterator[None]:
+    """Add advice to an error if SOURCE or SERVER seems to be a znode. The error keeps its code,
+    because the argument may also be a mistyped file."""
+    arguments = (str(given) for given in (args.given, args.target.given) if given)
+    znode = next(filter(_may_be_znode, arguments), None)
+    if znode is None or args.path or args.replace or args.keep_log:
+        yield
+        return
+    path, when = shlex.quote(znode), " --at TIME" * bool(args.moments)
+    hint = f"if {path} is a znode, run `zkd undo {path}{when}`, or specify it as --path {path}"
+    try:
+        yield
+    except click.UsageError as error:
+        raise click.UsageError(f"{printable(hint)}; otherwise: {error.message}") from error
+    except OperatorError as error:
+        mend = f"{hint}; otherwise {error.mend}" if error.mend else hint
+        raise OperatorError(error.what, error.where, mend, code=error.code) from error
+
+
+def _may_be_znode(argument: str) -> bool:
+    """Whether an argument is a valid znode path, and neither it nor its directory is on disk."""
+    path = options.ZNODE.read(argument)
+    if path is None:
+        return False
+    return not (os.path.lexists(path) or os.path.lexists(path.rpartition("/")[0]))
 
 
 def _restore_source(args: RestoreArguments) -> None:
@@ -265,12 +293,38 @@ def _restore_source(args: RestoreArguments) -> None:
 
 def _restore_running(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
     request = args.request(server)
-    if not args.plan:
+    with past_of(source, request, plan=args.plan, quiet=args.as_json) as past:
+        (show_plan if args.plan else restore_live)(past, request, args.as_json)
+
+
+@contextmanager
+def past_of(
+    source: RestoreSource, request: Request, *, plan: bool, quiet: bool
+) -> Iterator[PastTree]:
+    """Open the tree for a running server's restore, with a progress bar. Raises OperatorError."""
+    server = request.server
+    if not plan:
         folder_of_server(server)  # fails before the long read if the server is not running
     with ExitStack() as stack:
-        with bar(args.as_json) as progress:
+        with bar(quiet) as progress:
             past = stack.enter_context(source.opened(server, request.below, progress, partial=True))
-        (show_plan if args.plan else restore_live)(past, request, args.as_json)
+        yield past
+
+
+@contextmanager
+def before_last_change(
+    request: Request, *, plan: bool, quiet: bool
+) -> Iterator[tuple[PastTree, Request, LastChange]]:
+    """Yield the tree before the last change of the requested znode, the request that undoes only
+    that change, and the change. Raises OperatorError."""
+    server = request.server
+    require_data(server)
+    if not plan:
+        folder_of_server(server)  # fails before the long search if the server is not running
+    change = last_change(server, request.below)
+    with past_of(change.source, request, plan=plan, quiet=quiet) as past:
+        change.require_restorable(past, server)
+        yield past, dataclasses.replace(request, only_znode=not change.is_deletion), change
 
 
 def _server_of_undo(args: RestoreArguments) -> RestoreArguments:
@@ -291,37 +345,28 @@ def _undo_change(args: RestoreArguments) -> None:
             "--path with --undo finds the point in time in the server's history: omit SOURCE, "
             "--at, --before, --from-backup, --timeline and --only-missing"
         )
-    server, plan, as_json = args.target.files, args.plan, args.as_json
-    request = args.request(server)
-    require_data(server)
-    if not plan:
-        folder_of_server(server)  # fails before the long read if the server is not running
-    change = last_change(server, request.below)
-    request = dataclasses.replace(request, only_znode=not change.is_deletion)
-    with ExitStack() as stack:
-        with bar(as_json) as progress:
-            opened = change.source.opened(server, request.below, progress, partial=True)
-            past = stack.enter_context(opened)
-        change.require_restorable(past, server)
+    plan, as_json = args.plan, args.as_json
+    opened = before_last_change(args.request(args.target.files), plan=plan, quiet=as_json)
+    with opened as (past, request, change):
         click.echo(f"{'would undo' if plan else 'undoing'} {printable(str(change))}", err=as_json)
         if change.warning is not None:
-            _warn(change.warning)
+            warn(change.warning)
         (show_plan if plan else restore_live)(past, request, as_json)
 
 
 def _plan_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
     with ExitStack() as stack:
         with bar(args.as_json) as progress:
-            stopped = StoppedServer(server, args.renewal, progress, _warn)
+            stopped = StoppedServer(server, args.renewal, progress, warn)
             planning = stopped.previewed(source, args.existing, other_ensemble=args.other_ensemble)
             preview = stack.enter_context(planning)
-        _print_plan(preview, args.as_json)
+        print_plan(preview, args.as_json)
 
 
 def _restore_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
     existing, other_ensemble, as_json = args.existing, args.other_ensemble, args.as_json
     with bar(as_json) as progress:
-        stopped = StoppedServer(server, args.renewal, progress, _warn)
+        stopped = StoppedServer(server, args.renewal, progress, warn)
         done, past = stopped.restore(source, existing, other_ensemble=other_ensemble)
     expire = stopped.ends_sessions(source, existing)
     where, zxid = str(source.path) if past is None else past.where, f"0x{done.snapshot_zxid:x}"
@@ -356,7 +401,7 @@ def _undo_replace(args: RestoreArguments) -> None:
     args = _server_of_undo(args)
     server = args.target.files_to_alter
     with bar(args.as_json) as progress:
-        done = StoppedServer(server, args.renewal, progress, _warn).undo(args.given)
+        done = StoppedServer(server, args.renewal, progress, warn).undo(args.given)
     if args.as_json:
         options.print_json({"folder": str(done.folder)} | _report(server, done))
     else:
@@ -366,7 +411,8 @@ def _undo_replace(args: RestoreArguments) -> None:
         raise done.refusal
 
 
-def _warn(text: str) -> None:
+def warn(text: str) -> None:
+    """Print a warning of a restore on standard error."""
     click.echo(f"warning: {printable(text)}", err=True)
 
 
@@ -423,10 +469,16 @@ def _print_succession(
 def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
     """Print what a restore of a running server would change. Raises OperatorError."""
     with live.previewed(past, request) as preview:
-        _print_plan(preview, as_json)
+        print_plan(preview, as_json)
 
 
-def _print_plan(preview: Preview, as_json: bool) -> None:
+def print_plan(
+    preview: Preview,
+    as_json: bool,
+    fields: Mapping[str, Any] | None = None,
+    limit: int | None = None,
+) -> None:
+    """Print a plan. The JSON object also gets `fields`; the text lists at most `limit` znodes."""
     past, request, plan, refusal = preview.past, preview.request, preview.plan, preview.refusal
     effects = {
         "sessions_expire": preview.sessions_expire,
@@ -434,12 +486,14 @@ def _print_plan(preview: Preview, as_json: bool) -> None:
     }
     if as_json:
         head = _live_report(past, request, plan, plan.counts)
-        head |= reason_fields("refusal", refusal) | effects
+        head |= reason_fields("refusal", refusal) | effects | dict(fields or {})
         steps = ({"op": verb, "path": path} for verb, path in plan.steps())
         options.print_json_with_list(head, "plan", steps)
         return
-    for verb, path in plan.steps():
+    for verb, path in islice(plan.steps(), limit):
         print(verb, printable(path))
+    if limit is not None and plan.counts.total() > limit:
+        print(f"... and {plan.counts.total() - limit} more (--plan shows all)")
     _print_warnings(plan, request)
     for effect in filter(effects.get, effects):
         print(f"warning: {_EFFECTS[effect]}")
@@ -450,25 +504,35 @@ def _print_plan(preview: Preview, as_json: bool) -> None:
 
 
 def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
-    """Print the rollback command, restore, and print the result. Raises OperatorError."""
+    """Plan the restore of a running server, and carry it out. Raises OperatorError."""
     with live.prepared(past, request) as job:
-        if not as_json:
-            if job.way_back is not None:
-                click.echo(f"to undo: {printable(job.way_back)}")
-                if request.only_znode:
-                    click.echo("that command is valid until the znode changes again")
+        carry_out(job, as_json, {}, warns=True)
+
+
+def carry_out(
+    job: live.LiveRestore, as_json: bool, fields: Mapping[str, Any], *, warns: bool
+) -> None:
+    """Print the rollback command, restore, and print the result. The JSON object also gets
+    `fields`. `warns`: the plan's warnings are printed too. Raises OperatorError."""
+    past, request = job.past, job.request
+    if not as_json:
+        if job.way_back is not None:
+            click.echo(f"to undo: {printable(job.way_back)}")
+            if request.only_znode:
+                click.echo("that command is valid until the znode changes again")
+        if warns:
             _print_warnings(job.plan, request)
-        try:
-            with bar(as_json) as progress:
-                counts = job.carry_out(progress)
-        except KeyboardInterrupt as interrupt:
-            if as_json and job.way_back is not None:
-                interrupt.add_note(f"to undo: {job.way_back}")
-            raise
-        zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
+    try:
+        with bar(as_json) as progress:
+            counts = job.carry_out(progress)
+    except KeyboardInterrupt as interrupt:
+        if as_json and job.way_back is not None:
+            interrupt.add_note(f"to undo: {job.way_back}")
+        raise
+    zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
     if as_json:
         report = _live_report(past, request, job.plan, counts)
-        options.print_json(report | zxids | {"undo": job.way_back})
+        options.print_json(report | zxids | {"undo": job.way_back, **fields})
     else:
         path = printable(request.below)
         what = f"{path} as it was"

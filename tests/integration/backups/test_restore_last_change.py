@@ -1,16 +1,18 @@
-"""`zkd restore --path PATH --undo` finds the last change of a znode in the history."""
+"""`zkd undo PATH` and `zkd restore --path PATH --undo` find the last change of a znode."""
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterator
 
 import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 
 import zkd.testing
-from tests.harness.errors import assert_fails
+from tests.harness.commands import on_terminal
+from tests.harness.errors import assert_facts, assert_fails
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server
 
@@ -47,7 +49,7 @@ def test_a_change_is_undone_without_the_later_changes_below(
     assert "0 created, 1 changed, 0 deleted" in text
     assert (client.get("/set")[0], client.get("/set/child")[0]) == (b"good", b"new")
     assert client.exists("/set/newer")
-    assert re.search(r"(?m)^to undo: zkd restore .* --path /set --undo$", text), text
+    assert re.search(r"(?m)^to undo: zkd undo /set .* --yes$", text), text
     assert restore("/set", "--undo")[0] == 0
     assert client.get("/set")[0] == b"bad"
 
@@ -151,3 +153,110 @@ def test_a_change_that_a_restore_has_discarded_is_not_undone(run_zkd: RunZkd) ->
         client.set("/a", b"bad")
         assert run_zkd(*restore, "--path", "/a", "--undo")[0] == 0
         assert client.get("/a")[0] == b"kept"
+
+
+# -- zkd undo --------------------------------------------------------------------------------------
+
+
+@pytest.fixture(name="undo")
+def _undo(server: Server, run_zkd: RunZkd) -> Restore:
+    return lambda path, *more: run_zkd("undo", path, server.data_dir, *more)
+
+
+@pytest.fixture(name="answering")
+def _answering(server: Server, monkeypatch: pytest.MonkeyPatch) -> Restore:
+    """Run `zkd undo` on a terminal. `meanwhile` is called while the command waits for `answer`."""
+
+    def run(answer: str, *arguments: object, meanwhile=lambda: None) -> tuple[int, str]:
+        def prompt(_: str) -> str:
+            meanwhile()
+            return answer
+
+        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+        monkeypatch.setattr("click.termui.visible_prompt_func", prompt)
+        status, lines = on_terminal("undo", *arguments, "--data", server.data_dir, columns=200)
+        return status, "\n".join(lines)
+
+    return run
+
+
+def test_undo_shows_the_change_and_its_author_and_asks(
+    server: Server, undo: Restore, answering: Restore, run_zkd: RunZkd
+) -> None:
+    client = server.client()
+    client.add_auth("digest", "ops:secret")
+    zxid = client.set(client.create("/asked", b"good"), b"bad\x1b").mzxid
+    facts = hex(zxid), "digest:ops", hex(client.client_id[0]), "- bad\\x1b", "+ good"
+    assert_fails(undo("/asked"), "confirmation_required", "--yes", *facts)
+    for wanted, (status, text) in enumerate(
+        [undo("/asked", "--plan", "-y"), answering("", "/asked")]
+    ):
+        assert status == wanted, text
+        assert_facts(text, *facts)
+    assert client.exists("/asked").mzxid == zxid
+
+    status, text = answering("y", "/asked", meanwhile=lambda: client.create("/asked/child"))
+    assert (status, client.get("/asked")[0]) == (0, b"good"), text
+    (way_back,) = re.findall(r"to undo: zkd (.*)", text)
+    assert run_zkd(*shlex.split(way_back))[0] == 0
+    assert (client.get("/asked")[0], client.get_children("/asked")) == (b"bad\x1b", ["child"])
+
+
+def test_undo_does_only_what_was_confirmed(server: Server, answering: Restore) -> None:
+    client = server.client()
+    zxid = client.set(client.create("/raced", b"1"), b"2").mzxid
+    result = answering("y", "/raced", meanwhile=lambda: client.set("/raced", b"3"))
+    assert_fails(result, "concurrent_writes", "/raced")
+    result = answering("y", "/raced", "--at", zxid, meanwhile=lambda: client.create("/raced/new"))
+    assert_fails(result, "concurrent_writes", "/raced")
+    assert (client.get("/raced")[0], client.get_children("/raced")) == (b"3", ["new"])
+
+
+def test_undo_to_a_point_in_time_names_only_whom_it_affects(
+    server: Server, undo: Restore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deleter, writer, holder = server.client(), server.client(), server.client()
+    for number in range(25):
+        writer.create(f"/timed/old/{number}", makepath=True)
+    at = "--at", writer.last_zxid
+    deleter.delete("/timed/old", recursive=True)
+    writer.create("/timed/new")
+    holder.create("/timed/lock", ephemeral=True)
+
+    def authors(*more: object) -> tuple[list[tuple[int, int]], int]:
+        report = json.loads(undo("/timed", *at, "--json", *more)[1].splitlines()[0])
+        named = [(int(author["session"], 16), author["changes"]) for author in report["authors"]]
+        return named, report["other_changes"]
+
+    deletions, creation = (deleter.client_id[0], 26), (writer.client_id[0], 1)
+    assert authors("--plan") == ([deletions, creation], 0)
+    monkeypatch.setattr("zkd.ops.restore.undoing.SESSIONS_COUNTED", 1)
+    assert authors("--plan") == ([deletions], 1)
+    assert undo("/timed", *at)[1].count("create /timed/old") <= 20
+    assert undo("/timed", *at, "--plan")[1].count("create /timed/old") == 26
+    assert authors("--only-missing", "--yes") == ([deletions], 0)
+    assert sorted(writer.get_children("/timed")) == ["lock", "new", "old"]
+    assert undo("/timed", *at, "--yes")[0] == 0
+    assert sorted(writer.get_children("/timed")) == ["lock", "old"]
+    assert undo("/timed", "--at", "now")[0] == 0, "an empty plan needs no confirmation"
+
+
+def test_a_misplaced_argument_gets_a_hint(server: Server, run_zkd: RunZkd, tmp_path) -> None:
+    data, znode = server.data_dir, "/misplaced/znode"
+    for arguments in [
+        (znode, "--at", "10m", "--data", data),
+        (znode, data, "--before", "0x5"),
+        (znode, data, "--live"),
+        (data, znode, "--at", "10m"),
+        ("--undo", znode),
+        ("--undo", znode, data),
+        ("--undo", znode, "--plan"),
+    ]:
+        status, text = run_zkd("restore", *arguments)
+        assert status == 2, text
+        assert_facts(text, f"zkd undo {znode}", f"--path {znode}")
+    assert "zkd undo" not in run_zkd("restore", tmp_path / "mistyped.zkd", data, "--live")[1]
+    assert_fails(run_zkd("undo", znode, "10m"), "usage", "--at 10m")
+    assert_fails(run_zkd("undo", data, znode), "usage", "SERVER", "PATH")
+    assert_fails(run_zkd("undo", znode, data, "--only-missing"), "usage", "--at")
+    assert_fails(run_zkd("undo", znode, data, "--at", 1, "--before", 2), "usage", "--before")

@@ -444,7 +444,7 @@ def test_refusals(client: KazooClient, alice: Api) -> None:
     zxid = now(client)
     text = alice.send("GET", "/restore", path="/large", zxid=zxid).json["error"]
     assert "console.restore.znodes (300)" in text
-    assert f"zkd restore --path /large --at {zxid} --plan" in text
+    assert f"zkd undo /large --at {zxid} --plan" in text
     assert planned(alice, "/large", zxid, "znode") == {}
     for query, code in [
         ({"zxid": before}, "no_node"),

@@ -65,7 +65,7 @@ WITHOUT_JSON = {
 ARGUMENTS = {
     "cp": "/a /b", "diff": "0x1 0x2 /", "du": "/", "history": "/", "leader move": "1",
     "locks": "/", "show": "/", "subtree export": "/", "subtree import": "lines",
-    "import": "apache", "export": "new", "restore": "snapshot",
+    "import": "apache", "export": "new", "restore": "snapshot", "undo": "/a",
     "ensemble add": "4=127.0.0.1:1:2", "ensemble replace": "3 127.0.0.1:1:2",
     "ensemble remove": "3", "ensemble promote": "3", "ensemble demote": "3",
     "ensemble upgrade": "--install true --run true", "ensemble restart": "--run true",
@@ -361,7 +361,7 @@ def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -
         ("start", "zkd serve"), ("stop", "systemctl stop"), ("restart", "zkd ensemble restart"),
         ("get", "zkd shell get"), ("ls", "zkd shell ls"), ("set", "zkd shell set"),
         ("health", "zkd status"),
-        ("watch", "get --follow"), ("undo", "--path PATH --undo"),
+        ("watch", "get --follow"), ("revert", "zkd undo PATH"),
         ("member", "zkd ensemble"), ("upgrade", "zkd ensemble upgrade"), ("getAcl", "shell getAcl"),
     ],
 )  # fmt: skip

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -11,7 +10,6 @@ from pathlib import Path
 import click
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.units import duration
@@ -55,15 +53,8 @@ def recover(
             _show(losses)
         if only_plan or losses.refused or yes:
             return
-        if not (sys.stdin.isatty() and sys.stderr.isatty()):
-            mend = "add --yes if the other servers are permanently lost"
-            raise OperatorError(
-                "nothing was changed: confirmation is required",
-                "",
-                mend,
-                code="confirmation_required",
-            )
-        click.confirm("Start a new ensemble with only this server?", abort=True, err=True)
+        mend = "add --yes if the other servers are permanently lost"
+        options.confirm("Start a new ensemble with only this server?", mend)
 
     server = _named_server(target)
     # The other members are asked by TLS if this one has no other port.

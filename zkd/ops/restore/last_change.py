@@ -1,4 +1,4 @@
-"""Finds the change that `zkd restore --path PATH --undo` undoes in a server's history."""
+"""Finds the change that `zkd undo PATH` undoes in a server's history."""
 
 from __future__ import annotations
 
@@ -111,19 +111,19 @@ def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
         raise OperatorError(
             f"this znode was deleted at 0x{deletion.zxid:x}, but created again at 0x{last.zxid:x}",
             path,
-            f"replace --undo with --before 0x{first.zxid:x}; add --only-missing to keep newer data",
+            f"use `zkd undo` with --before 0x{first.zxid:x}; add --only-missing to keep newer data",
             code="node_exists",
         )
     warning = None
     if earliest < first.zxid:
         warning = (
-            "earlier deletions in this subtree are not undone; to include them, replace --undo "
+            "earlier deletions in this subtree are not undone; to include them, use `zkd undo` "
             f"with --before 0x{earliest:x}"
         )
     elif earliest > first.zxid:
         warning = (
             "the subtree was changed between these deletions, and those changes are undone too; "
-            f"to keep them, replace --undo with --before 0x{earliest:x}"
+            f"to keep them, use `zkd undo` with --before 0x{earliest:x}"
         )
     elif not saw_creation and first.time_ms - span.first_ms <= PAUSE_MS:
         warning = "the deletion may have begun before this history; compare with a backup"

@@ -8,6 +8,7 @@ child has saved from replacement. What else clients write during the restore sta
 
 from __future__ import annotations
 
+import hashlib
 import shlex
 import tempfile
 from collections import Counter
@@ -88,7 +89,8 @@ class Plan:
     parts. `replaced` are the znodes that are deleted and created again because of their type.
     `ephemerals` maps the live ephemerals that are in the way to their sessions. `omitted` are the
     znodes that are not restored, because the history omits their values. Only `first_plan` fills in
-    `widened`, `exceeded` and `damage`, which says why the limits could not be checked.
+    `widened`, `exceeded`, `damage`, which says why the limits could not be checked, and `digest`,
+    which covers the steps and the values and ACLs that they overwrite.
     """
 
     file: Path
@@ -100,6 +102,7 @@ class Plan:
     widened: Sequence[WidenedAcl] = ()
     exceeded: Sequence[ExceededLimit] = ()
     damage: str | None = None
+    digest: bytes = b""
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -267,16 +270,21 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server
                 yield ZnodeChange(path, before, None if verb == DELETE else node_at(past, path))
 
     widened = []
+    digest = hashlib.sha256()
     for verb, path in plan.steps():
+        digest.update(ascii((verb, path)).encode())
         if verb == CHANGE or (verb == CREATE and plan.replaced):
             now, then = node_at(present, path), node_at(past, path)
+            if now:
+                digest.update(now.stat[MZXID : MZXID + 8] + (now.acl or b""))
             if now and then and (gained := gains(now.acl, then.acl)):
                 widened.append(WidenedAcl(path, gained))
+    plan = replace(plan, widened=widened, digest=digest.digest())
     try:
         exceeded = exceeded_limits(changes, present, server.tenants)
     except RowDamaged as error:  # in znodes that the restore does not need
-        return replace(plan, widened=widened, damage=error.what)
-    return replace(plan, widened=widened, exceeded=exceeded)
+        return replace(plan, damage=error.what)
+    return replace(plan, exceeded=exceeded)
 
 
 @contextmanager
@@ -384,8 +392,7 @@ def _way_back(request: Request, zxid: int) -> str:
     for it."""
     server = request.server
     if request.only_znode:  # a restore of the path would also revert the znodes below it
-        again = ["--path", request.below, "--undo"]
-        return shlex.join(["zkd", "restore", *arguments_for(server), *again])
+        return shlex.join(["zkd", "undo", request.below, *arguments_for(server), "--yes"])
     with server_history(server) as history:
         present = history.timelines[-1]
         base = base_of(present)

@@ -87,7 +87,7 @@ class Wish:
 
     def beyond(self, limit: str) -> ApiError:
         """The refusal of a restore that exceeds a limit."""
-        words = ["zkd", "restore", "--path", self.path, "--at", hex(self.zxid)]
+        words = ["zkd", "undo", self.path, "--at", hex(self.zxid)]
         command = shlex.join([*words, *["--only-missing"] * (self.scope == MISSING), "--plan"])
         also = ", which also restores the children" if self.scope == ZNODE else ""
         also = ", which undoes all kinds of changes" if self.op else also

@@ -84,7 +84,7 @@ export function SubtreeChanges({ path, me, onChange }) {
     !me.may_write &&
       (me.write_enabled
         ? "Sign in to undo changes."
-        : "The console is read-only (console.write). zkd restore undoes changes."),
+        : "The console is read-only (console.write). To undo a change, run zkd undo on a server."),
   ].filter(Boolean);
   const list = (changes) => html`
     ${
