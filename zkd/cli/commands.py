@@ -84,9 +84,7 @@ TABLE = {
 }
 
 GROUPS = {
-    "Set up and run": (
-        "serve", "init", "config", "reload", "install-service", "container", "plugins",
-    ),
+    "Set up and run": ("serve", "init", "config", "install-service", "container", "plugins"),
     "Ensembles and security": ("ensemble", "leader", "shed", "tls", "users"),
     "Read and change znodes": ("shell", "undo", "subtree", "cp", "du", "sql"),
     "Monitor and diagnose": (
@@ -100,6 +98,8 @@ GROUPS = {
     "About zkd": ("version", "help"),
 }  # fmt: skip
 """The sections of `zkd --help`. A name of two words follows its first word."""
+PLUMBING = frozenset({"reload", "history callers"})
+"""The commands that only programs run. Help and completion leave them out."""
 _WITH_SUBCOMMANDS = (
     "config", "container", "doctor", "ensemble", "leader", "log", "subtree", "tls", "users",
 )  # fmt: skip
@@ -180,10 +180,11 @@ class Subcommands(click.Group):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Completes one word, so not the names of two."""
-        return [item for item in super().shell_complete(ctx, incomplete) if " " not in item.value]
+        items = super().shell_complete(ctx, incomplete)
+        return [item for item in items if " " not in item.value and item.value not in PLUMBING]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        names = self.list_commands(ctx)
+        names = [name for name in TABLE if name not in PLUMBING]
         widest = max(map(len, names))
         for title, words in GROUPS.items():
             listed = (name for word in words for name in names if name.split()[0] == word)
@@ -222,7 +223,10 @@ def _show_version(context: click.Context, _: click.Parameter, wanted: bool) -> N
     help="Show the version of zkd.",
 )  # fmt: skip
 def zkd() -> None:
-    """A ZooKeeper-compatible coordination server."""
+    """A ZooKeeper-compatible coordination server.
+
+    Each server has a web console, by default at http://127.0.0.1:8080/console/
+    """
 
 
 @click.command(

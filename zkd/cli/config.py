@@ -34,7 +34,7 @@ _STYLES = {
 }
 
 
-@click.group()
+@click.group(cls=options.Group)
 def config() -> None:
     """Check and explain a configuration file."""
 

@@ -22,7 +22,7 @@ _ID_FROM_HOSTNAME = click.option(
 )
 
 
-@click.group()
+@click.group(cls=options.Group)
 def container() -> None:
     """Run a server configured by the environment variables of the ZooKeeper images."""
 

@@ -36,7 +36,7 @@ _ALONE = (
 )
 
 
-class Doctor(click.Group):
+class Doctor(options.Group):
     """A group in which the option `--bundle` means the subcommand `bundle`, and no subcommand means
     `all`."""
 

@@ -11,7 +11,7 @@ from zkd.ops.client.target import Target
 from zkd.ops.local.leadership import move_leader
 
 
-@click.group()
+@click.group(cls=options.Group)
 def leader() -> None:
     """Transfer leadership to another member."""
 

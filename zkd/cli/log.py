@@ -49,7 +49,7 @@ _which_transactions: Final = options.together(
 )
 
 
-@click.group()
+@click.group(cls=options.Group)
 def log() -> None:
     """Inspect a transaction log."""
 

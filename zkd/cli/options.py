@@ -176,6 +176,18 @@ def _pairs(_: click.Context, __: click.Parameter, pairs: Sequence[str]) -> dict[
 # -- declaring options -----------------------------------------------------------------------------
 
 
+class Group(click.Group):
+    """A group whose help wraps the summaries of its commands. click would cut them off."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        rows = [
+            (name, self.commands[name].get_short_help_str(sys.maxsize))
+            for name in self.list_commands(ctx)
+        ]
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
+
 class Option(click.Option):
     """An option that also accepts the spellings `old`, which help and messages do not show."""
 

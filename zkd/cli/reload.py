@@ -10,8 +10,16 @@ from zkd.cli import options
 from zkd.server.supervisor.systemd import request_reload
 
 
+def _process_id(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise click.BadParameter(
+            "not a process ID; run `systemctl reload zkd`, or send the server SIGHUP"
+        )
+    return int(text)
+
+
 @click.command()
-@click.argument("pid", type=click.IntRange(min=1))
+@click.argument("pid", type=_process_id)
 @options.as_json()
 def reload(pid: int, as_json: bool) -> None:
     """Make the service's server reload its configuration, and wait for the result.

@@ -37,7 +37,7 @@ _COUNTERS = click.option(
 )  # fmt: skip
 
 
-@click.group()
+@click.group(cls=options.Group)
 def subtree() -> None:
     """Export a subtree to a file, or import one."""
 

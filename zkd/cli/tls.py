@@ -24,7 +24,7 @@ _DAY_S = 86400
 _DIRECTORY = click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
 
 
-@click.group()
+@click.group(cls=options.Group)
 def tls() -> None:
     """Create, check and renew TLS certificates."""
 

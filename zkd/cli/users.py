@@ -30,7 +30,7 @@ _user = options.together(
 )  # fmt: skip
 
 
-@click.group()
+@click.group(cls=options.Group)
 def users() -> None:
     """Manage the DIGEST-MD5 users in FILE, the file named by sasl.users."""
 

@@ -14,7 +14,7 @@ from tests.harness.servers import free_port
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
-from zkd.cli.commands import TABLE
+from zkd.cli.commands import PLUMBING, TABLE
 from zkd.testing import Server
 
 PATH = "/shop/configuration/of-the-checkout-service"
@@ -100,7 +100,7 @@ def test_the_help_lists_every_command_in_a_group(run_zkd: RunZkd) -> None:
     status, text = run_zkd("help")
     assert (status, text) == run_zkd("--help")
     assert "\nInspect the history:\n  history " in text
-    assert [name for name in TABLE if text.count(f"\n  {name}  ") != 1] == []
+    assert {name for name in TABLE if text.count(f"\n  {name}  ") != 1} == PLUMBING
     assert run_zkd("help", "backup", "list") == run_zkd("backup", "list", "--help")
 
 

@@ -20,7 +20,7 @@ import pytest
 from tests.harness.errors import assert_error
 from zkd import cli
 from zkd.cli import interruption, options
-from zkd.cli.commands import GROUPS, HINTS, TABLE, zkd
+from zkd.cli.commands import GROUPS, HINTS, PLUMBING, TABLE, zkd
 from zkd.cli.shell_commands import COMMANDS as SHELL_COMMANDS
 from zkd.ops.client.profile import read_profile
 from zkd.ops.client.target import Target
@@ -340,10 +340,23 @@ def test_help_fits_80_columns(capsys, monkeypatch) -> None:
 
 def test_every_command_is_in_one_section_of_the_help(capsys) -> None:
     grouped = [word for section in GROUPS.values() for word in section]
-    assert sorted(grouped) == sorted({name.split()[0] for name in TABLE})
+    assert sorted(grouped) == sorted({name.split()[0] for name in TABLE.keys() - PLUMBING})
     assert cli.main(["--help"]) == 0
     listed = re.findall(r"^  ([a-z][a-z-]*(?: [a-z]+)?)  ", capsys.readouterr().out, re.MULTILINE)
-    assert sorted(listed) == sorted(TABLE)
+    assert sorted(listed) == sorted(TABLE.keys() - PLUMBING)
+
+
+@pytest.mark.parametrize("group", sorted(EVERYTHING.keys() - COMMANDS.keys()))
+def test_no_summary_is_cut_off(group, capsys) -> None:
+    assert cli.main([group, "--help"]) == 0
+    shown = "".join(capsys.readouterr().out.split())
+    for command in EVERYTHING[group].commands.values():
+        assert "".join(re.split(r"\.\s", command.help)[0].split()) in shown
+
+
+def test_reload_with_a_config_names_the_command_for_operators(capsys) -> None:
+    assert cli.main(["reload", "zoo.cfg"]) == 2
+    assert_error(capsys.readouterr().err, "usage", "systemctl reload")
 
 
 def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -> None:

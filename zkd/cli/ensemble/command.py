@@ -19,7 +19,7 @@ from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import survey
 
 
-class _StatusByDefault(click.Group):
+class _StatusByDefault(options.Group):
     """A group whose first word may also be the address of a server."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

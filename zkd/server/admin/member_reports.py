@@ -113,13 +113,19 @@ def _load(state: MemberState) -> dict[str, Any]:
     } | {name: peer.get(name) for name in ("uptime_ms", "fed_by", "data_age_seconds")}
 
 
-def console_url(config: Config, port: int) -> str | None:
-    """Return the address of the console; None if there is no console, or if it listens only on the
-    loopback address of a machine that other members reach by another address."""
+def console_url(config: Config, port: int, *, local: bool = False) -> str | None:
+    """Return the address of the console; None if there is no console. Unless the address is for a
+    `local` user, it is also None if the console listens only on the loopback address of a machine
+    that other members reach by another address."""
     if not (config.admin_enable_server and config.console_enabled and port):
         return None
     host = _host(config, config.admin_server_address)
-    if config.distributed and is_loopback(host) and not is_loopback(_host(config, "")):
+    if (
+        not local
+        and config.distributed
+        and is_loopback(host)
+        and not is_loopback(_host(config, ""))
+    ):
         return None
     return f"{'https' if config.admin_force_https else 'http'}://{Endpoint(host, port)}/console/"
 

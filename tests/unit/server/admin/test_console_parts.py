@@ -127,3 +127,5 @@ def test_only_a_reachable_console_is_linked(
     common = {"dataDir": str(tmp_path), "initLimit": "5", "syncLimit": "5", "clientPort": "2181"}
     config = load(None, common | lines | {"admin.enableServer": "true"} | settings)
     assert console_url(config, 8080) == url
+    local = url if settings else "http://127.0.0.1:8080/console/"
+    assert console_url(config, 8080, local=True) == local

@@ -23,6 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import lookups, network
 from zkd.config.tls.contexts import admin_context
 from zkd.server.admin.console.state import Console
+from zkd.server.admin.member_reports import console_url
 from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.routes import AdminApplication
 from zkd.telemetry.metrics.descriptors import Reserve
@@ -76,11 +77,13 @@ class WebServer:
         sockets = await self._bind()
         port.add_sockets(sockets)
         if sockets:
+            number = sockets[0].getsockname()[1]
             self._log.info(
                 "web.listening",
                 address=config.admin_server_address,
-                port=sockets[0].getsockname()[1],
+                port=number,
                 commands=config.admin_command_url,
+                console=console_url(config, number, local=True) or "off",
             )
         console.monitor.start()
         await self._ending.wait()
