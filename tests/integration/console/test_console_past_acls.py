@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -14,14 +13,15 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.harness.admin import ON, Api, port_of
-from tests.harness.waiting import until
+from tests.harness.errors import assert_facts
 from tests.integration.conftest import RunZkd
+from tests.integration.console.old_values import forget_history
+from zkd.config import load
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, past_acls
+from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.gate import UNKNOWN
-from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.txnlog.log import LogWriter
 from zkd.testing import Server, server
 from zkd.tree.acl import WORLD_ALL
 
@@ -32,20 +32,18 @@ STRANGERS = (BOB, "ip")
 
 @pytest.fixture(scope="module", name="running")
 def _running() -> Iterator[Server]:
-    """The znodes below /old were created before the history begins."""
+    """The znodes below /old and /quiet were created before the history begins."""
     with server(ON | {"flush.interval": "50ms"}) as one:
         client = one.client()
+        for name in ("changed", "closed-later", "deleted"):
+            client.create(f"/quiet/{name}", b"old", makepath=True)
+        client.create("/quiet/opened-later", b"old", ALICE_ONLY)
         client.create("/old")
         client.create("/old/closed", acl=ALICE_ONLY)
         client.create("/old/unchanged")
         zxid = client.create("/old/open", include_data=True)[1].czxid
         client.stop()
-        one.stop()
-        shutil.rmtree(one.data_dir / HISTORY_NAME, ignore_errors=True)
-        with closing(LogWriter(find_log(one.data_dir), cache_bytes=1 << 20)) as log:
-            log.purge(zxid, 100)
-        one.start()
-        until(lambda: list(one.data_dir.glob(f"{HISTORY_NAME}/*-tree-*.zst")))
+        forget_history(one, zxid)
         yield one
 
 
@@ -179,3 +177,34 @@ def test_an_aversion_of_zero_opens_no_page_of_changes(running: Server, alice: Ka
         page = [one for step, _ in past.backwards(timeline, "/reset", 0, zxid) for one in step][:1]
         assert [one.op for one in page] == ["setData"]
         assert history_routes._readable(call, timeline, page, node, is_newest=False) == []
+
+
+def test_a_value_older_than_the_history_needs_the_acl_of_its_time_and_the_last_acl(
+    running: Server, alice: KazooClient
+) -> None:
+    zxid = alice.set("/quiet/changed", b"new").mzxid - 1
+    alice.set("/quiet/opened-later", b"new")
+    alice.set_acls("/quiet/opened-later", OPEN_ACL_UNSAFE)
+    alice.set_acls("/quiet/closed-later", ALICE_ONLY)
+    alice.delete("/quiet/closed-later")
+    alice.delete("/quiet/deleted")
+    for path in ("/quiet/changed", "/quiet/deleted"):
+        assert seen(running, path, zxid, BOB) == {b"old"}
+    for path in ("/quiet/opened-later", "/quiet/closed-later"):
+        assert seen(running, path, zxid, "", *STRANGERS) == {"no_auth"}
+        assert seen(running, path, zxid, ALICE) == {b"old"}
+    assert seen(running, "/quiet/changed", 1, ALICE) == {"no_history"}
+    api = Api(port_of(running)).user(BOB)
+    assert not api.get("/history/znode", path="/quiet/never", zxid=hex(zxid))["exists"]
+
+
+@pytest.mark.parametrize("limit", ["TREE_BYTES_MAX", "REBUILD_WITHIN_S"])
+def test_a_value_beyond_a_limit_leads_to_the_command(
+    running: Server, alice: KazooClient, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    zxid = alice.set("/quiet", b"").mzxid
+    config = load(None, {"dataDir": str(running.data_dir)})
+    monkeypatch.setattr(past, limit, 0)
+    with pytest.raises(ApiError) as refusal:
+        past.rebuilt_znode(config, zxid, "/quiet", zxid, 1 << 20)
+    assert_facts(str(refusal.value), f"zkd show /quiet --at {zxid:#x}")

@@ -30,7 +30,9 @@ from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
 from zkd.server.admin.gate import UNKNOWN, Denied
+from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.tree.acl import expand
 from zkd.tree.paths import parent_and_name
 
 LIST_WITHIN_S: Final = 2.0
@@ -171,12 +173,8 @@ def znode_at(call: Call) -> Json:
     node, after = allowed(call, path, data_bytes=1 << 31)
     last = committed_including(call, zxid)
     head = {"path": path, "zxid": hexadecimal(zxid)}
-    if node is not None:
-        stat = Stat.from_bytes(node.stat)
-        if stat.mzxid <= zxid:
-            omits = Omission(call.config.history_omit).omits(path, node.data)
-            data = placeholder(stat.dataLength) if omits else node.data
-            return head | _state(True, stat.version, stat.mtime, data, limit)
+    if node is not None and Stat.from_bytes(node.stat).mzxid <= zxid:
+        return head | _stored_state(call, path, node)
     demand_later(call, zxid, after)
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
@@ -185,23 +183,39 @@ def znode_at(call: Call) -> Json:
             if change := next((change for change in step if change.op != "setAcl"), None):
                 is_deleted = change.op == "delete"
                 is_open = is_deleted and call.may_on_root(Perm.ADMIN)
-                if not is_open and not call.caller.may_read_everything():
-                    then = change.zxid - 1 if is_deleted else zxid
-                    both = past_acls.then_and_last(timeline, path, then, node)
-                    if not call.caller.may_read(*both, path=path):
-                        raise closed(path, is_known=UNKNOWN not in both)
+                if not is_open:
+                    _demand_past(call, timeline, change.zxid - 1 if is_deleted else zxid, node)
                 exists = not is_deleted
                 return head | _state(exists, change.version, change.time_ms, change.data, limit)
             if searched and time.monotonic() > deadline:
-                text = (
-                    "The search for the last change before this zxid timed out. Specify the exact "
-                    "zxid of the change."
-                )
-                raise ApiError("timeout", text)
-    if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
-        text = "The history does not go back far enough to contain this data."
-        raise ApiError("no_history", text)
+                break
+        # The data can be older than the searched changes. No transaction creates the first znodes.
+        if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
+            old = past.rebuilt_znode(call.config, last, path, zxid, call.bytes_max // 2)
+            if old is not None:
+                _demand_past(call, timeline, zxid, node, expand(old.acl))
+                return head | _stored_state(call, path, old)
     return head | _state(False, None, None, None, limit)
+
+
+def _demand_past(
+    call: Call, timeline: ServerTimeline, zxid: int, now: RawZnode | None, then: bytes | None = None
+) -> None:
+    """Raise Denied unless the caller may read the requested znode as it was just after `zxid`.
+    `now` and `then` are as for `then_and_last`."""
+    if not call.caller.may_read_everything():
+        path = call.path()
+        both = past_acls.then_and_last(timeline, path, zxid, now, then)
+        if not call.caller.may_read(*both, path=path):
+            raise closed(path, is_known=UNKNOWN not in both)
+
+
+def _stored_state(call: Call, path: str, node: RawZnode | NamedNode) -> Json:
+    """The state of a znode of a tree, without a value that `history.omit` names."""
+    stat = Stat.from_bytes(node.stat)
+    omits = not is_omitted(node.data) and Omission(call.config.history_omit).omits(path, node.data)
+    data = placeholder(stat.dataLength) if omits else node.data
+    return _state(True, stat.version, stat.mtime, data, call.data_limit())
 
 
 def acl_at(call: Call) -> Json:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -11,19 +13,27 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
+from zkd.base.units import size as size_text
 from zkd.config import Config
+from zkd.config.derived import tree_settings
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.history import ArchiveHistory, Moment, Point, time_text
 from zkd.ops.archive.packing import unpacked
+from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
+from zkd.storage.treefile.named import NamedNode, node_at
 
 LOG_STEP: Final = 20_000
 """The most zxids that are read from the log at once."""
 DECODE_STEP: Final = 2000
 """The transactions that are searched at once."""
+REBUILD_WITHIN_S: Final = 20
+TREE_BYTES_MAX: Final = 512 << 20
+"""The largest copy of the whole tree that is decompressed into TMPDIR."""
 
 
 class _WatchedTimeline(ServerTimeline):
@@ -58,6 +68,42 @@ def opened(
     except (OperatorError, Malformed, apsw.Error, OSError) as error:
         text = "The history cannot be read; `zkd history` shows the reason."
         raise ApiError("unavailable", text) from error
+
+
+def point_at(timeline: ServerTimeline, zxid: int) -> Point:
+    """The point just after `zxid`. Raises ApiError unless its tree can be rebuilt."""
+    try:
+        return ArchiveHistory([timeline], "").find(Moment(zxid))
+    except OperatorError:
+        spans = timeline.restorable()
+        reach = f" It can restore since {time_text(spans[-1].first_ms)}." if spans else ""
+        text = f"The history of this server does not have the tree at this zxid.{reach}"
+        raise ApiError("no_history", text) from None
+
+
+def rebuilt_znode(
+    config: Config, committed: int, path: str, zxid: int, flush_bytes: int
+) -> NamedNode | None:
+    """The znode just after `zxid`, rebuilt from a copy of the tree as `zkd show` does it; None if
+    it did not exist. No ACL is checked. Raises ApiError."""
+    deadline = time.monotonic() + REBUILD_WITHIN_S
+    mend = f"On a server, use `{shlex.join(['zkd', 'show', path, '--at', hex(zxid)])}`."
+
+    def check_time(*progress: object) -> None:
+        if time.monotonic() > deadline:
+            text = f"The old version was not found within {REBUILD_WITHIN_S} s."
+            raise ApiError("no_history", f"{text} {mend}")
+
+    def check_tree(tree_bytes: int) -> None:
+        check_time()
+        if tree_bytes > TREE_BYTES_MAX:
+            text = f"The console reads no old tree above {size_text(TREE_BYTES_MAX)}."
+            raise ApiError("no_history", f"{text} {mend}")
+
+    with opened(config, committed, check_tree) as timeline:
+        place = point_at(timeline, zxid), tree_settings(config), path
+        with tree_at(*place, check_time, partial=True, flush_bytes=flush_bytes) as tree:
+            return node_at(tree, path)
 
 
 def earlier_changes(timeline: ServerTimeline) -> str | None:

@@ -46,17 +46,18 @@ def set_by(change: HistoryEntry) -> bytes:
 
 
 def then_and_last(
-    timeline: ServerTimeline, path: str, zxid: int, now: RawZnode | None
+    timeline: ServerTimeline, path: str, zxid: int, now: RawZnode | None, then: bytes | None = None
 ) -> tuple[bytes, bytes]:
     """Two ACLs of the znode that existed just after `zxid`: its ACL then, and its ACL when it was
-    deleted or now. `now`: the znode at this path, read before `timeline` was opened."""
+    deleted or now. `now`: the znode at this path, read before `timeline` was opened. `then`: the
+    first of the two ACLs, if the caller has it."""
     present = None
     if now is not None and Stat.from_bytes(now.stat).czxid <= zxid:
         present = acls.expand(now.acl)
     later, is_complete = _last_set(timeline, path, zxid)
     if present is not None and is_complete and later is None:
         return present, present
-    then = at(timeline, path, zxid)
+    then = then or at(timeline, path, zxid)
     return then, present or ((later or then) if is_complete else UNKNOWN)
 
 

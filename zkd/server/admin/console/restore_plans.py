@@ -20,7 +20,6 @@ from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
 from zkd.ops.archive.changes import ChangeFinder
-from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import current_tree
@@ -38,6 +37,7 @@ from zkd.plugins.trees import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.console.past import TREE_BYTES_MAX
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
 from zkd.server.admin.gate import UNKNOWN, Need, meets
@@ -54,8 +54,6 @@ MISSING: Final = "missing"
 ZNODE: Final = "znode"
 SCOPES: Final = (SUBTREE, MISSING, ZNODE)
 PLAN_WITHIN_S: Final = 20
-TREE_BYTES_MAX: Final = 512 << 20
-"""The largest copy of the whole tree that is decompressed into TMPDIR."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,13 +151,7 @@ def make(call: Call, wish: Wish) -> Planned:
     limits = _Limits(wish, call.config.console_restore_znodes)
     shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
-        try:
-            point = ArchiveHistory([timeline], "").find(Moment(wish.zxid))
-        except OperatorError:
-            spans = timeline.restorable()
-            reach = f" It can restore since {time_text(spans[-1].first_ms)}." if spans else ""
-            text = f"The history of this server does not have the tree at this zxid.{reach}"
-            raise ApiError("no_history", text) from None
+        point = past.point_at(timeline, wish.zxid)
         settings = call.console.settings
         only = None if wish.until is None else _of_entry(timeline, limits, wish.until)
         with tree_at(

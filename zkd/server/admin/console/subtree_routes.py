@@ -28,7 +28,6 @@ from zkd.server.admin.console import (
     history_routes,
     past,
     past_acls,
-    restore_plans,
     scans,
     tree_routes,
     values,
@@ -302,7 +301,7 @@ def _of_history(call: Call) -> Iterator[str]:
     if not is_recorded:
         yield "The history of this server does not have the present tree (history.retain)."
     needs_acls = not call.caller.may_read_everything()
-    most = past_acls.TREE_BYTES_MAX if needs_acls else restore_plans.TREE_BYTES_MAX
+    most = past_acls.TREE_BYTES_MAX if needs_acls else past.TREE_BYTES_MAX
     if tree_bytes > most:
         yield f"The whole tree exceeds {size(most)}, so the console may not find its earlier state."
 

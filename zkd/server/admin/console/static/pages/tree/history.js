@@ -1,6 +1,6 @@
 // The changes of a znode with their authors, the difference between two versions, and their restore.
 
-import { get } from "../../lib/api.js";
+import { get, send } from "../../lib/api.js";
 import { readable } from "../../lib/bytes.js";
 import { bytes, MISSING, moment } from "../../lib/format.js";
 import { html, useEffect, useRef, useState } from "../../lib/libraries.js";
@@ -20,6 +20,7 @@ export const OPERATIONS = {
   delete: "Deleted",
   reconfig: "Reconfigured",
 };
+const PATIENCE_MS = 60000;
 const hasData = ({ op }) => op !== "setAcl" && op !== "delete";
 const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
 
@@ -61,12 +62,13 @@ function AclComparison({ path, change }) {
 
 function Comparison({ path, change, others }) {
   const [from, setFrom] = useState("");
+  const at = (zxid) => send("GET", "history/znode", { path, zxid }, undefined, PATIENCE_MS);
 
   async function load() {
-    const after = await get("history/znode", { path, zxid: change.zxid });
+    const after = await at(change.zxid);
     if (!from && change.op === "create") return [{}, after];
-    const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch((error) => {
-      if (isHidden(error)) return { unknown: true };
+    const before = await at(from || zxidBefore(change.zxid)).catch((error) => {
+      if (isHidden(error)) return { unknown: error.message };
       throw error;
     });
     return [before, after];
@@ -79,7 +81,7 @@ function Comparison({ path, change, others }) {
   const diff = ([before, after]) => html`
     ${
       before.unknown &&
-      html`<p class="note">The earlier version is not in the history, or you do not have permission to read it.</p>`
+      html`<p class="note">The earlier version cannot be shown. <${Message} value=${before.unknown} /></p>`
     }
     ${
       [before, after].some((side) => (side.decompressed ?? side).truncated) &&
