@@ -93,7 +93,7 @@ class Tab:
     def reach(self, target: Locator) -> None:
         """Moves the focus to the target by the Tab key alone."""
         expect(target).to_be_visible()
-        element = target.element_handle()
+        element = target.evaluate_handle("e => e.getRootNode().host ?? e")
         where = "e => e === document.activeElement ? 0 : "
         where += "e.compareDocumentPosition(document.activeElement)"
         for _ in range(MAX_TAB_STOPS):
@@ -120,3 +120,11 @@ class Tab:
         self.enter(self.page.get_by_label("Password"), password)
         self.page.keyboard.press("Enter")
         expect(self.button("Sign out")).to_be_visible()
+
+
+def check_clean(tab: Tab) -> None:
+    """Asserts that no script has failed, and that no request has left the origin."""
+    errors, tab.errors = tab.errors, []
+    assert errors == [], errors
+    foreign = [url for url in tab.requests if not url.startswith(f"{tab.origin}/")]
+    assert foreign == [], foreign

@@ -1,6 +1,7 @@
 """Copies the libraries of the console's page from their npm packages to `static/vendor`.
 
-node/package.json has the versions, node/package-lock.json the packages' checksums.
+node/package.json has the versions, node/package-lock.json the packages' checksums. The editor's
+packages are modules that import each other, so esbuild bundles what node/editor.js names.
 `python -m tests.integration.console.libraries` renews the lock file and the copies.
 """
 
@@ -8,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import shutil
 import subprocess
 import tempfile
@@ -36,18 +38,41 @@ def install(folder: Path) -> Path:
     return folder / "node_modules"
 
 
+def editor_files(modules: Path) -> tuple[dict[str, bytes], list[str]]:
+    """Returns the editor's bundle and its licenses by their paths, and the packages in it."""
+    folder = modules.parent
+    shutil.copy(PINS / "editor.js", folder)
+    command = [modules / ".bin/esbuild", "editor.js", "--bundle", "--minify", "--format=esm"]
+    command += ["--outfile=editor.min.js", "--metafile=inputs.json", "--log-level=error"]
+    subprocess.run(command, cwd=folder, timeout=300, check=True)
+    inputs = " ".join(json.loads((folder / "inputs.json").read_text())["inputs"])
+    names = sorted(set(re.findall(r"node_modules/((?:@[^/]+/)?[^/]+)", inputs)))
+    licenses = (
+        f"{name}\n\n".encode() + (modules / name / "LICENSE").read_bytes() for name in names
+    )
+    bundle = (folder / "editor.min.js").read_bytes()
+    return {"editor/editor.min.js": bundle, "editor/LICENSE": b"\n\n".join(licenses)}, names
+
+
+def described(modules: Path, name: str) -> str:
+    package = json.loads((modules / name / "package.json").read_text())
+    return f"{name} {package['version']}, {package['license']}"
+
+
 def vendor_files(modules: Path) -> dict[str, bytes]:
     """Returns the content of each file of `static/vendor`, by its path in that folder."""
     files = {}
-    notes = ["Unchanged files of npm packages. `make console-libraries` renews this folder."]
+    notes = ["Files of npm packages. `make console-libraries` renews this folder."]
     for name, paths in FILES.items():
-        package = json.loads((modules / name / "package.json").read_text())
-        notes += ["", f"{name} {package['version']}, {package['license']}; SHA-256:"]
+        notes += ["", f"{described(modules, name)}; SHA-256:"]
         for path in [*paths, "LICENSE"]:
             copy = f"{name}/{Path(path).name}"
             files[copy] = (modules / name / path).read_bytes()
             notes.append(f"{hashlib.sha256(files[copy]).hexdigest()}  {copy}")
-    return files | {"VERSIONS.txt": "\n".join([*notes, ""]).encode()}
+    editor, names = editor_files(modules)
+    notes += ["", "Bundled by esbuild:", *(described(modules, name) for name in names), "SHA-256:"]
+    notes += [f"{hashlib.sha256(content).hexdigest()}  {copy}" for copy, content in editor.items()]
+    return files | editor | {"VERSIONS.txt": "\n".join([*notes, ""]).encode()}
 
 
 def main(command: CommandLine) -> bool:

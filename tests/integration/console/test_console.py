@@ -28,7 +28,7 @@ from tests.harness.servers import free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.integration.console import libraries
-from tests.integration.console.browser import Tab, chromium
+from tests.integration.console.browser import Tab, check_clean, chromium
 from zkd import testing
 
 pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
@@ -88,12 +88,6 @@ def shared_tab(browser: Browser, port: int, alice: KazooClient) -> Iterator[Tab]
         tab.press(tab.button("Sign in"))
         tab.sign_in("alice", "secret")
         yield tab
-
-
-def check_clean(tab: Tab) -> None:
-    errors, tab.errors = tab.errors, []
-    assert errors == []
-    assert [url for url in tab.requests if not url.startswith(f"{tab.origin}/")] == []
 
 
 @pytest.fixture
@@ -455,6 +449,12 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
         tab.shows(text)
         check(tab)
         tab.page.keyboard.press("Escape")
+    tab.open("tree", path="/app/config")
+    tab.press(tab.button("Edit"))
+    tab.page.get_by_label("Data of version").press("Control+f")
+    tab.shows("Valid JSON")
+    check(tab)
+    tab.press(tab.button("Cancel"))
     tab.open("tree", path="/app/config", tab="changes")
     tab.press(tab.button("Undo…").first)
     expect(tab.page.locator(".plan")).to_be_visible()

@@ -275,7 +275,7 @@ def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
         until(lambda: ask(port_of(server), "/readyz").status == 200)
         tab, questions = Tab(browser, port_of(server)), []
         tab.page.on("dialog", lambda dialog: (questions.append(dialog.type), dialog.accept()))
-        text = tab.page.locator("textarea")
+        text = tab.page.get_by_label("Data of version")
 
         def sign_in_again_as(user):
             ended = tab.page.get_by_text("Your sign-in has ended")
@@ -292,15 +292,15 @@ def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
         tab.button("Edit").click()
         text.fill("unsaved")
         until(lambda: idp.renewals >= 2, 120)
-        expect(text).to_have_value("unsaved")
+        expect(text).to_have_text("unsaved")
         sign_in_again_as("ann")
-        expect(text).to_have_value("unsaved")
+        expect(text).to_have_text("unsaved")
         tab.button("Save").click()
         tab.shows("Saved as version 1")
 
         tab.button("New child").click()
         tab.page.get_by_label("Name", exact=True).fill("step")
-        text.fill("of the child")
+        tab.page.locator("textarea").fill("of the child")
         sign_in_again_as("ann")
         tab.button("Create").click()
         expect(tab.page.locator(".znode h2").first).to_contain_text("step")
@@ -310,7 +310,7 @@ def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
         text.fill("private")
         sign_in_again_as("bob")
         tab.button("Edit").click()
-        expect(text).to_have_value("of the child")
+        expect(text).to_have_text("of the child")
 
         tab.button("Sign out").click()
         tab.button(BUTTON).click()

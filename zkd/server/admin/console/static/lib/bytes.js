@@ -77,6 +77,9 @@ export function jsonTokens(text) {
   return tokens;
 }
 
+/** Returns valid JSON without the white space between its tokens. */
+export const compactJson = (text) => text.match(JSON_TOKEN).join("");
+
 /** Returns an answer's data in the form that is best to compare: indented JSON, text or hex. */
 export function readable(answer) {
   const { data, truncated } = answer.decompressed ?? answer;

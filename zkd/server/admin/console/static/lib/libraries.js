@@ -6,5 +6,5 @@ export const { useContext, useEffect, useErrorBoundary, useId, useLayoutEffect, 
   window.preactHooks;
 export const html = window.htm.bind(h);
 export const uPlot = window.uPlot;
-export const { diffLines } = window.Diff;
+export const { diffArrays, diffLines } = window.Diff;
 export const { lexer: markdownTokens } = window.marked;

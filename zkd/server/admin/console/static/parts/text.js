@@ -4,7 +4,7 @@
 import { html } from "../lib/libraries.js";
 
 const HIDDEN = /((?! )[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u115f\u1160\u3164\uffa0])/u;
-const HIDDEN_IN_LINES = /((?![ \n\t])[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u115f\u1160\u3164\uffa0])/u;
+export const HIDDEN_IN_LINES = /((?![ \n\t])[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u115f\u1160\u3164\uffa0])/u;
 const NAMED = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 // Beyond this many, codes are not marked: a megabyte of zeros must not become a million elements.
 const MAX_MARKS = 2000;

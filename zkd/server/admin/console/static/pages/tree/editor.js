@@ -1,7 +1,7 @@
 // Changes the data of a znode, if it still has the version that the user began with.
 
 import { get, send } from "../../lib/api.js";
-import { fromBase64, fromHex, fromText, isJson, readable, toBase64, toHex, toText } from "../../lib/bytes.js";
+import { fromBase64, fromHex, fromText, readable, toBase64, toHex, toText } from "../../lib/bytes.js";
 import { drafts } from "../../lib/drafts.js";
 import { moment } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
@@ -51,10 +51,9 @@ function Conflict({ base, current }) {
   `;
 }
 
-function Form({ base, onDone }) {
+function Form({ base, CodeField, onDone }) {
   const { path } = base;
   const form = useMemo(() => formOf(base), [base]);
-  const wasJson = useMemo(() => isJson(form.text), [form]);
   const [text, setText] = useState(drafts.get(path)?.text ?? form.text);
   const [current, setCurrent] = useState(null);
   const [error, setError] = useState(null);
@@ -62,9 +61,9 @@ function Form({ base, onDone }) {
   const field = useRef();
   useLayoutEffect(() => field.current.focus(), [current]);
 
-  function input({ target }) {
-    setText(target.value);
-    drafts.set(path, { base, text: target.value });
+  function input(edited) {
+    setText(edited);
+    drafts.set(path, { base, text: edited });
   }
 
   function end(stat) {
@@ -90,18 +89,13 @@ function Form({ base, onDone }) {
   return html`
     <form class="editor" onSubmit=${save}>
       ${current && html`<${Conflict} base=${base} current=${current} />`}
-      <label>
-        Data of version ${base.stat.version}, as ${form.name}
-        <textarea ref=${field} class="mono" rows=${current ? 8 : 14} value=${text} onInput=${input} autocapitalize="off"
-          spellcheck=${false}>
-        </textarea>
-      </label>
+      <${CodeField} label="Data of version ${base.stat.version}, as ${form.name}" path=${path} text=${text}
+        plain=${form.name === "hex"} view=${field} onInput=${input} />
       ${
         error &&
         html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Message} value=${error.message} /><//>`
       }
       <div class="actions">
-        <span class="note" role="status">${wasJson && !isJson(text) && "This is no longer valid JSON."}</span>
         <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>
           ${current ? `Overwrite version ${current.stat.version}` : "Save"}
         </button>
@@ -115,6 +109,8 @@ function Form({ base, onDone }) {
 
 /** `onDone` gets the new stat, or null if nothing was saved. */
 export function Editor({ path, onDone }) {
-  const base = useLoad(path, async () => drafts.get(path)?.base ?? loadWhole(path));
-  return html`<${Loaded} result=${base}>${(data) => html`<${Form} base=${data} onDone=${onDone} />`}<//>`;
+  // The field's libraries are larger than the rest of the console, so they are loaded only here.
+  const load = () => Promise.all([drafts.get(path)?.base ?? loadWhole(path), import("../../parts/code-field.js")]);
+  const form = ([base, { CodeField }]) => html`<${Form} base=${base} CodeField=${CodeField} onDone=${onDone} />`;
+  return html`<${Loaded} result=${useLoad(path, load)}>${form}<//>`;
 }
