@@ -282,6 +282,18 @@ def test_the_costliest_client_leads_to_its_requests(tab: Tab, server: testing.Se
     client.stop()
 
 
+@pytest.mark.slow("console")
+def test_an_unfinished_count_marks_all_its_figures(visitor: Tab, port: int) -> None:
+    size = {"path": "/app", "znodes": 5002, "bytes": 575_000, "complete": False}
+    top = Api(port).get("/top") | {"subtrees": [size]}
+    visitor.page.route(re.compile(r"/v1/top\?"), lambda route: route.fulfill(json=top))
+    visitor.page.route(re.compile(r"/v1/subtree\?"), lambda route: route.fulfill(json=size))
+    visitor.open("top")
+    visitor.shows("≥ 575 kB", "≥ 5,002")
+    visitor.open("tree", path="/app", tab="details")
+    visitor.shows("at least 575 kB", "at least 5,002")
+
+
 def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> None:
     client = server.client(auth_data=[("digest", f"{MARKUP}:secret")])
     folder = f"/{MARKUP}\u202egpj.exe"

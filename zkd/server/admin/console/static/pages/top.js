@@ -22,8 +22,10 @@ const servers = (ids) =>
   </span>`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
-const size = (entry) =>
-  html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
+function size(entry) {
+  const bound = entry.complete ? "" : "≥ ";
+  return html`<span class="muted">${bound}${bytes(entry.bytes)} · </span>${bound}${count(entry.znodes)}`;
+}
 const LISTS = [
   {
     field: "costly_clients",

@@ -15,7 +15,8 @@ function Subtree({ path }) {
   const { data, error } = useApi("subtree", { path });
   if (!data)
     return html`<span class="muted">${error ? html`<${Message} value=${error.message} />` : "counting…"}</span>`;
-  return `${data.complete ? "" : "at least "}${plural(data.znodes, "znode")}, ${bytes(data.bytes)}`;
+  const bound = data.complete ? "" : "at least ";
+  return `${bound}${plural(data.znodes, "znode")}, ${bound}${bytes(data.bytes)}`;
 }
 
 function usage(title, used, limit, format) {

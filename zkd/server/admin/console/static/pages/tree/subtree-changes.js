@@ -23,9 +23,10 @@ function HistoryLink({ path, tab, text = path }) {
 }
 
 function Subject({ change: { path, paths, tops, znodes, complete, count: times } }) {
-  const amount = `${complete ? "" : "at least "}${plural(znodes, "znode")}`;
+  const bound = complete ? "" : "at least ";
+  const amount = `${bound}${plural(znodes, "znode")}`;
   if (tops === 1) {
-    const more = znodes > 1 ? amount : times > 1 && `${count(times)} times`;
+    const more = znodes > 1 ? amount : times > 1 && `${bound}${count(times)} times`;
     return html`
       <${HistoryLink} path=${path} tab=${znodes > 1 ? "changes" : "history"} />
       ${more && html` <span class="muted">${more}</span>`}
@@ -41,7 +42,7 @@ function Subject({ change: { path, paths, tops, znodes, complete, count: times }
     ${amount} in <${HistoryLink} path=${path} tab="changes" />:
     ${" "}
     ${named.map(name)}
-    ${tops > named.length && html` <span class="muted">and ${count(tops - named.length)} more</span>`}
+    ${tops > named.length && html` <span class="muted">and ${bound}${count(tops - named.length)} more</span>`}
   `;
 }
 
