@@ -235,7 +235,7 @@ def test_a_waiter_for_a_lock_is_found_and_its_session_closed(
     bob.get("/app/packed", watch=lambda event: None)
     tab.press(tab.link("Locks"))
     expect(tab.page.get_by_role("row").filter(has_text="Holding")).to_contain_text("alice")
-    expect(tab.page.get_by_role("row").filter(has_text="Waiting")).to_contain_text("bob")
+    expect(tab.page.get_by_role("row").filter(has_text="no. 1")).to_contain_text("bob")
     tab.press(tab.link("Sessions"))
     tab.enter(tab.page.get_by_role("searchbox", name="Filter by ID"), "bob")
     expect(tab.page.locator("tbody tr")).to_have_count(1)
@@ -251,6 +251,18 @@ def test_a_waiter_for_a_lock_is_found_and_its_session_closed(
     tab.shows("The session is closed")
     until(lambda: not alice.exists(waiter))
     bob.stop()
+
+
+@pytest.mark.slow("console")
+def test_a_long_queue_is_cut_and_leads_to_all_waiters(tab: Tab, alice: KazooClient) -> None:
+    for _ in range(8):
+        alice.create("/queued/lock-", ephemeral=True, sequence=True, makepath=True)
+    rows = tab.page.get_by_role("row").filter(has_text="/queued")
+    tab.open("locks")
+    expect(rows).to_have_count(5)
+    tab.press(tab.link("3 more"))
+    expect(rows).to_have_count(8)
+    alice.delete("/queued", recursive=True)
 
 
 def test_top_lists_and_slow_requests_name_their_paths(

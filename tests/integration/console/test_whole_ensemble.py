@@ -119,6 +119,9 @@ def check_locks(tab: Tab, scene: Scene, sids: list[int]) -> None:
     expect(cells(tab, "Client")).to_have_text(
         [re.compile(rf"{USERS[sid]} 127\.0\.0\.1:\d+") for sid in rows]
     )
+    expect(tab.main.get_by_role("table")).to_have_count(1)
+    paths = [*(f"/locks/own-{sid}" for sid in sids), *["/locks/shared"] * len(sids)]
+    expect(cells(tab, "Lock")).to_contain_text(paths)
     expect(cells(tab, "Server")).to_have_text([str(sid) for sid in rows])
     expect(cells(tab, "Session")).to_have_text([scene.session(sid) for sid in rows])
     expect(cells(tab, "Data or znode")).to_have_text([f"host-{sid}" for sid in rows])

@@ -1,6 +1,6 @@
 // Who holds each lock, and who waits for it.
 
-import { ago, capital, plural } from "../lib/format.js";
+import { ago, capital, count } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { amend, link } from "../lib/router.js";
@@ -14,61 +14,56 @@ import { Table } from "../parts/table.js";
 import { Text, visible } from "../parts/text.js";
 
 const FEW_WAITERS = 4;
+
+/** Only the first row of a lock shows its path. Screen readers get the path in each row. */
+function Name({ lock: { path, recipe, role, holders, waiting }, first }) {
+  if (!first) return html`<span class="unseen"><${Text} value=${path} /></span>`;
+  const what = role ? html`${role}: <${Text} value=${holders[0].member} />` : capital(recipe);
+  return html`<${PathLink} path=${path} /><div class="note">${what} · ${waiting || "none"} waiting</div>`;
+}
+
+function State({ lock: { path }, state, tone, unlisted }) {
+  const rest =
+    unlisted > 0 && html`<div class="note"><a href=${link("locks", { path })}>and ${count(unlisted)} more</a></div>`;
+  return html`<${Badge} tone=${tone}>${state}<//>${rest}`;
+}
+
 const WHO = [
-  {
-    title: "State",
-    cell: ({ waits }) => (waits ? html`<${Badge}>${waits}<//>` : html`<${Badge} tone="good">Holding<//>`),
-  },
+  { title: "Lock", kind: "wide free", cell: Name },
+  { title: "State", kind: "double", cell: State },
   { title: "Mode", cell: ({ kind }) => capital(kind ?? "") },
   { title: "Requested", cell: ({ since_ms }) => ago(since_ms) },
 ];
 const CLIENT = [
-  { title: "Session", kind: "double", cell: ({ session }) => html`<${SessionLink} id=${session} />` },
+  { title: "Session", kind: "double", cell: ({ name, session }) => name && html`<${SessionLink} id=${session} />` },
   {
     title: "Client",
     kind: "double free",
-    cell: (row) => (row.address ? html`<${Client} ...${row} />` : html`<span class="muted">unknown</span>`),
+    cell: (row) => (row.address ? html`<${Client} ...${row} />` : row.name && html`<span class="muted">unknown</span>`),
   },
 ];
 // Recipes write their host into the znode. Without such a text, the znode is shown by its name.
+// The leader of an application and its candidates are shown by their names in that application.
 const DATA = {
   title: "Data or znode",
   kind: "double free",
-  cell: ({ identity, name }) =>
-    identity && !identity.includes("\ufffd")
-      ? html`<span title=${visible(name)}><${Text} value=${identity} /></span>`
-      : html`<div class="cut mono muted" title=${visible(name)}><${Text} value=${name} /></div>`,
-};
-// The leader of an application and its candidates are shown by their names in that application.
-const MEMBER = {
-  title: "Member",
-  kind: "double free",
-  cell: ({ member, name }) => html`<${Text} value=${member ?? name} />`,
+  cell({ lock, member, identity, name = "" }) {
+    const text = lock.role ? member : identity;
+    return text && !text.includes("\ufffd")
+      ? html`<span title=${visible(name)}><${Text} value=${text} /></span>`
+      : html`<div class="cut mono muted" title=${visible(name)}><${Text} value=${name} /></div>`;
+  },
 };
 
-function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }, whole, clients }) {
-  const queue = waiters
+/** Returns a row for each holder and waiter of a lock, or one row for a free lock. `whole` lists all known waiters. */
+function rowsOf(lock, whole) {
+  const holders = lock.holders.map((holder) => ({ ...holder, state: "Holding", tone: "good" }));
+  const queue = lock.waiters
     .slice(0, whole ? undefined : FEW_WAITERS)
-    .map((waiter, index) => ({ ...waiter, waits: ordered ? `Waiting, no. ${index + 1}` : "Waiting" }));
-  const what = role ? html`${role}: <${Text} value=${holders[0].member} />` : capital(recipe);
-  const rest = `${plural(waiting - queue.length, "more session")} waiting`;
-  return html`
-    <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`}
-      actions=${html`<span class="note">${what} · ${waiting || "none"} waiting</span>`}>
-      ${
-        holders.length || queue.length
-          ? html`
-            <${Table} label="Lock ${visible(path)}" columns=${[...WHO, ...clients, role ? MEMBER : DATA]}
-              rows=${[...holders, ...queue]} rowKey=${({ name, waits }) => `${waits}/${name}`} />
-          `
-          : html`<p class="muted padded">This lock is free.</p>`
-      }
-      ${
-        waiting > queue.length &&
-        html`<div class="card-foot">${whole ? rest : html`<a href=${link("locks", { path })}>${rest}</a>`}</div>`
-      }
-    <//>
-  `;
+    .map((waiter, index) => ({ ...waiter, state: lock.ordered ? `Waiting, no. ${index + 1}` : "Waiting" }));
+  const rows = holders.length || queue.length ? [...holders, ...queue] : [{ state: "Free" }];
+  rows.at(-1).unlisted = lock.waiting - queue.length;
+  return rows.map((row, index) => ({ ...row, lock, first: index === 0, key: `${lock.path}/${index}` }));
 }
 
 export function Locks({ me, parameters: { path } }) {
@@ -76,16 +71,19 @@ export function Locks({ me, parameters: { path } }) {
   const search = html`
     <${Search} label="Path of a lock" value=${path} live=${false} onSearch=${(text) => amend({ path: text })} />
   `;
-  const clients = (standalone) =>
-    me.may_read_sessions ? [...CLIENT, ...serverColumn({ standalone }, { kind: "narrow" })] : [];
+  const clients = (standalone) => (me.may_read_sessions ? [...CLIENT, ...serverColumn({ standalone })] : []);
   const list = ({ locks, truncated, standalone, silent_members }) => html`
     <${Silent} members=${silent_members} />
     ${truncated && html`<${Notice}>There may be more locks than these. Enter the path of a lock to see it.<//>`}
-    ${locks
-      .filter((lock) => !lock.part_of)
-      .map(
-        (lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} clients=${clients(standalone)} />`,
-      )}
+    ${
+      locks.length > 0 &&
+      html`
+        <${Card} kind="locks">
+          <${Table} label="Locks" columns=${[...WHO, ...clients(standalone), DATA]} rowKey=${({ key }) => key}
+            rows=${locks.filter((lock) => !lock.part_of).flatMap((lock) => rowsOf(lock, Boolean(path)))} />
+        <//>
+      `
+    }
     ${
       !locks.length &&
       html`
