@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -37,6 +38,8 @@ def served() -> Iterator[tuple[Path, int, int]]:
         client.create("/shop", bytes(950))
         zxid = client.get("/shop", watch=lambda _: None)[1].czxid
         sockets = folder_of_server(load(None, {"dataDir": str(server.data_dir)}))
+        asked = {"minutes": 10, "since_ms": 0}
+        until(lambda: ask(sockets, "series", asked).answers.get(0, {}).get("samples"))
         yield sockets, zxid, client.client_id[0]
 
 
@@ -95,6 +98,10 @@ def read_events(asker: views.Ask, *_: int) -> None:
         text_without_paths(event)
 
 
+def read_series(asker: views.Ask, *_: int) -> None:
+    json.dumps(views.series(asker, 10, 0)[0], allow_nan=False)
+
+
 READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "authors": read_authors,
     "callers": read_callers,
@@ -102,6 +109,7 @@ READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "contacts": read_contacts,
     "backups": read_backups,
     "session_page": read_page,
+    "series": read_series,
     "events": read_events,
     "id": lambda asker, *_: asker("id", {}),
     "tenants": lambda asker, *_: ensemble_routes.joined_tenants(asker("tenants", {}).answers),

@@ -57,7 +57,7 @@ def three_members() -> Ensemble:
 
 def write_past_day(data_dir: Path, sid: int) -> None:
     """Write the samples of a day that ended half an hour ago, with one hour of downtime."""
-    typical = [2000, 400, 1, 3, 6, 5, 12, 25, 2, 9, 45, 10, 19, 13, 4, 12_000, 250_000_000]
+    typical = [2000, 400, 1, 3, 6, 5, 12, 25, 2, 9, 45, 10, 19, 13, 4, 12_000, 250_000_000, 40, 2]
     store, now_ms = SampleStore(), int(time.time() * 1000)
     for ago_ms in range(1440 * MINUTE_MS, 30 * MINUTE_MS, -GAP_MS):
         hours = ago_ms / 60 / MINUTE_MS

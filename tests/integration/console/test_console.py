@@ -131,11 +131,19 @@ def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> Non
 @pytest.mark.slow("console")
 def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     tab.press(tab.link("Charts"))
-    expect(tab.page.locator("canvas")).to_have_count(9)
+    expect(tab.page.locator("canvas")).to_have_count(10)
     expect(tab.main).to_contain_text(re.compile(r"Memory [\d.]+ MB"))
     tab.reach(tab.page.get_by_role("img", name="Requests"))
     tab.page.keyboard.press("ArrowLeft")
     expect(tab.page.locator(".legend-time").first).to_have_text(re.compile(r"\d\d:\d\d:\d\d"))
+
+
+def test_a_members_samples_keep_their_peaks_and_gaps_on_the_common_time_axis(tab: Tab) -> None:
+    rows = [(5, False, 4), (41, False, 9), (45, False, 1), (65, False, 2), (95, True, 3)]
+    samples = [{"time_ms": ms, "after_gap": gap, "lag_ms": lag} for ms, gap, lag in rows]
+    call = 'async (member) => (await import("./lib/series.js")).resampled(member, 6, 10)'
+    peaks = tab.page.evaluate(call, {"time_ms": 100, "samples": samples})
+    assert [peak.get("lag_ms") for peak in peaks] == [9, 2, 2, None, None, 3]
 
 
 @pytest.mark.slow("console")

@@ -223,6 +223,19 @@ def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) 
     tab.shows(*(f"Server {sid}: started on port" for sid in USERS))
 
 
+def test_charts_show_the_disk_and_the_lag_of_each_member(scene: Scene, tab: Tab) -> None:
+    def legend(title: str) -> Any:
+        plot = tab.page.get_by_role("img", name=f"{title}. The")
+        return tab.page.locator(".chart", has=plot).locator(".legend li:has(.swatch)")
+
+    tab.open("charts")
+    expect(legend("Disk")).to_have_text([re.compile(rf"{sid}: [\d.]+%") for sid in USERS])
+    expect(legend("Lag")).to_have_text([re.compile(rf"{sid}: [\d.]+ m?s") for sid in USERS])
+    tab.press(tab.button("This server"))
+    expect(legend("Lag")).to_have_count(1)
+    assert scene.apis[1].get("/series")["other_members"] == []
+
+
 def test_programs_get_one_member_unless_they_ask_for_all(
     scene: Scene, zkd: Callable[..., tuple[str, str]]
 ) -> None:
@@ -283,6 +296,8 @@ def test_a_removed_member_leaves_its_authors(
     assert re.findall(r"warning: .*?server (\d+)", zkd(2, "sessions")[1]) == ["3"]
     report = json.loads(zkd(2, "sessions", "--json", "--members", "all")[0])
     assert [member["id"] for member in report["silent_members"]] == [3]
+    tabs[1].open("charts")
+    tabs[1].shows("Server 3 is not included", "3: –")
 
     root = ensemble.client(1, auth_data=[("digest", "root:secret")])
     root.reconfig(None, "3", None)

@@ -70,6 +70,13 @@ def _durations(value: Any) -> bool:
     return type(value) is dict and all(map(_number, value.values()))
 
 
+def _sample(value: Any) -> bool:
+    """Whether a value is a sample of the charts. Its fields depend on the release."""
+    if type(value) is not dict or not _time(value.get("time_ms")):
+        return False
+    return all(part is None or _number(part) or _flag(part) for part in value.values())
+
+
 def _event_fields(value: Any) -> bool:
     return type(value) is dict and _number(value.get("ms", 0))
 
@@ -161,6 +168,7 @@ SHAPES: Final[Mapping[str, Shape]] = {
     | {name: [(_whole, _time)] for name in ("met", "lost", "followed")},
     "tenants": {"leads": _flag, "tenants": [_TENANT]},
     "id": _whole,
+    "series": {"time_ms": _time, "samples": [_sample]},
     "session_page": {
         "total": _whole,
         "matching": _whole,

@@ -168,6 +168,15 @@ def _top_lists(lists: Mapping[str, Any]) -> TopLists:
     return TopLists(reads, writes, watches, sessions, users, paths, costs)
 
 
+def series(ask: Ask, minutes: int, since_ms: int) -> tuple[list[dict[str, Any]], Replies]:
+    """Each member's ID, time and chart samples. All times are by that member's clock."""
+    replies = ask("series", {"minutes": minutes, "since_ms": since_ms})
+    return [
+        {"id": sid, "time_ms": answer["time_ms"], "samples": answer["samples"]}
+        for sid, answer in replies.answers.items()
+    ], replies
+
+
 def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:
     """The last `limit` slow requests of all members, the newest first, each with `server`."""
     replies = ask("slow_requests", {})

@@ -34,6 +34,7 @@ TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "contacts": member_reports.contacts,
     "tenants": member_reports.tenants,
     "id": lambda state, _: state.config.my_id or 0,
+    "series": lambda state, asked: state.views.series(asked),
     "facts": facts,
     "session_page": lambda state, asked: state.views.session_page(asked),
     "connections": lambda state, asked: state.views.connections(asked),

@@ -26,6 +26,7 @@ from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
+from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import Dump, merge
 from zkd.telemetry.status.connections import Connection, Paging
@@ -53,6 +54,7 @@ class OwnViews:
         self._config = config
         self._queries = queries
         self.frontends = FrontEnds(config, queries)
+        self.monitor = Monitor(config, queries)
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)
@@ -158,6 +160,11 @@ class OwnViews:
             "events": [asdict(event) for event in events[-LATEST_MAX:]],
             "slow": [asdict(event) for event in slow[-LATEST_MAX:]],
         }
+
+    def series(self, asked: Mapping[str, Any]) -> Json:
+        """The chart samples of the last `minutes` that are later than `since_ms`."""
+        samples = self.monitor.samples(asked["minutes"], asked["since_ms"])
+        return {"time_ms": int(time.time() * 1000), "samples": samples}
 
     def slow_requests(self, _: Mapping[str, Any]) -> Json:
         """The recent slow requests of all front-ends."""

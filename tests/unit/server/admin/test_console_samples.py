@@ -45,7 +45,7 @@ class Run:
 
 
 def test_the_store_has_every_field_of_a_sample() -> None:
-    assert (*samples.sample_values({}, {}, 1.0), "memory_bytes") == FIELDS
+    assert {*samples.sample_values({}, {}, 1.0), "memory_bytes", "disk_used_percent"} == set(FIELDS)
 
 
 def test_a_minute_keeps_its_peak(tmp_path: Path) -> None:
@@ -147,3 +147,14 @@ def test_what_could_not_be_written_is_written_later(
 def test_a_sample_names_its_fields() -> None:
     found = ChartSample(5, True, tuple(range(len(FIELDS)))).as_object()
     assert (found["time_ms"], found["after_gap"], found["writes_per_s"]) == (5, True, 1)
+
+
+def test_the_samples_of_a_release_with_fewer_fields_are_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(samples, "FIELDS", FIELDS[:-2])
+        Run(tmp_path).measure(0, value=7)
+    Run(tmp_path).measure(70)
+    kept = SampleFile(tmp_path, 1).read()
+    assert [sample.values[-3:] for sample in kept] == [(7, None, None), (1, 1, 1)]

@@ -28,8 +28,13 @@ def series(call: Call) -> Json:
     """The chart samples of the last minutes, or the peaks of each minute for up to a day."""
     since_ms = call.number("since_ms", 0, 0, TIME_MAX)
     minutes = call.number("minutes", RECENT_MINUTES, 1, DAY_MINUTES)
-    samples = call.console.monitor.samples(minutes, since_ms)
-    return {"time_ms": int(time.time() * 1000), "samples": samples}
+    members, replies = views.series(chosen_members(call), minutes, since_ms)
+    return {
+        "time_ms": int(time.time() * 1000),
+        "samples": replies.answers.get(replies.own_id, {}).get("samples", []),
+        "other_members": [member for member in members if member["id"] != replies.own_id],
+        **member_fields(call, replies),
+    }
 
 
 def top(call: Call) -> Json:

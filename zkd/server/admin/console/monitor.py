@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import threading
 import time
 from collections import deque
@@ -11,10 +12,11 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from zkd.base.bus.queries import Statistics
+from zkd.config import Config
 from zkd.server.admin.console import samples
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.samples import RECENT_MAX, ChartSample, SampleFile, SampleStore
-from zkd.server.admin.web.handlers import Site
+from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import resident_bytes
 from zkd.telemetry.status.answers import Gathered
 
@@ -27,9 +29,10 @@ class Monitor:
     """Samples the server in a thread of its own, and more often on request. Its methods block, and
     raise TimeoutError if the admin process is busy."""
 
-    def __init__(self, site: Site) -> None:
-        self._site = site
-        self._file = SampleFile(site.config.data_dir, site.config.my_id or 0)
+    def __init__(self, config: Config, queries: ThreadQueries) -> None:
+        self._config = config
+        self._queries = queries
+        self._file = SampleFile(config.data_dir, config.my_id or 0)
         self._store = SampleStore()
         self._store_lock = threading.Lock()
         self._unsaved: deque[ChartSample] = deque(maxlen=RECENT_MAX)
@@ -61,7 +64,7 @@ class Monitor:
         pause_s = 1.0
         while not self._ending.wait(pause_s):
             pause_s = UNWATCHED_EVERY_S
-            if self._site.config.console_enabled:
+            if self._config.console_enabled:
                 with contextlib.suppress(TimeoutError):
                     self._series.get(UNWATCHED_EVERY_S / 2)
                 self._save()
@@ -77,7 +80,7 @@ class Monitor:
             return self._store.peaks()
 
     def _take_sample(self) -> Gathered:
-        answers = self._site.queries.wait(Statistics(["sample", "ensemble"])).by_name
+        answers = self._queries.wait(Statistics(["sample", "ensemble"])).by_name
         now, time_ms = time.monotonic(), int(time.time() * 1000)
         if self._before is None:
             self._store = SampleStore(self._file.read())
@@ -85,10 +88,11 @@ class Monitor:
             sample = samples.sample_values(self._before[1], answers, now - self._before[0])
             pids = [os.getppid(), *(answer["pid"] for answer in answers.values())]
             sample["memory_bytes"] = _resident_bytes(pids)
+            sample["disk_used_percent"] = _disk_used_percent(self._config)
             with self._store_lock:
                 self._unsaved.append(self._store.record(time_ms, sample))
         self._before = now, answers
-        return Gathered.of(answers, self._site.config.frontends)
+        return Gathered.of(answers, self._config.frontends)
 
 
 def _resident_bytes(pids: Iterable[int]) -> int:
@@ -97,3 +101,12 @@ def _resident_bytes(pids: Iterable[int]) -> int:
         with contextlib.suppress(OSError):
             total += resident_bytes(pid)
     return total
+
+
+def _disk_used_percent(config: Config) -> float | None:
+    """The unavailable share of the disk of dataDir or of dataLogDir, whichever is higher."""
+    try:
+        disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
+        return round(max(100 - 100 * disk.free / disk.total for disk in disks), 2)
+    except (OSError, ZeroDivisionError):
+        return None

@@ -24,8 +24,10 @@ from zkd.telemetry.metrics.table import SECONDS
 FIELDS: Final = (
     "reads_per_s", "writes_per_s", "read_p50_ms", "read_p95_ms", "read_p99_ms", "write_p50_ms",
     "write_p95_ms", "write_p99_ms", "fsync_p50_ms", "fsync_p99_ms", "watches", "watch_events_per_s",
-    "sessions", "connections", "outstanding", "znodes", "memory_bytes",
+    "sessions", "connections", "outstanding", "znodes", "memory_bytes", "disk_used_percent",
+    "lag_ms",
 )  # fmt: skip
+"""New fields are appended, so that the file of an earlier release stays readable."""
 MINUTE_MS: Final = 60_000
 RECENT_MINUTES: Final = 10
 DAY_MINUTES: Final = 24 * 60
@@ -141,6 +143,7 @@ def sample_values(before: ByProcess, now: ByProcess, seconds: float) -> dict[str
         "connections": gauge("connections"),
         "outstanding": gauge("outstanding"),
         "znodes": gauge("node_count"),
+        "lag_ms": gauge("lag_ms"),
     }
 
 
@@ -169,7 +172,7 @@ class SampleFile:
 
     def __init__(self, data_dir: Path, server_id: int) -> None:
         self._path = data_dir / FILE_NAME
-        self._head = json.dumps({"server": server_id, "fields": FIELDS}).encode()
+        self._server_id = server_id
         self._size: int | None = None
         """The size of the file after the last read or write; None if it must be replaced."""
 
@@ -181,10 +184,11 @@ class SampleFile:
         except OSError:
             return []
         head, *lines = content.split(b"\n")
-        if head != self._head:
+        width = next((n for n in range(len(FIELDS), 0, -1) if head == self._head(n)), None)
+        if width is None:
             return []
-        self._size = len(content)
-        parsed = [_parse(line) for line in lines]
+        self._size = len(content) if width == len(FIELDS) else None
+        parsed = [_parse(line, width) for line in lines]
         return [
             sample if before else sample._replace(after_gap=True)
             for before, sample in zip([None, *parsed], parsed, strict=False)
@@ -201,10 +205,14 @@ class SampleFile:
             if size is not None and size + len(lines) <= FILE_BYTES_MAX and self._add(size, lines):
                 self._size = size + len(lines)
                 return
-            content = self._head + _lines(peaks())
+            content = self._head(len(FIELDS)) + _lines(peaks())
             with replacing(self._path, sync="nothing", mode=0o600, adopted=True) as file:
                 file.write(content)
             self._size = len(content)
+
+    def _head(self, width: int) -> bytes:
+        """The first line of a file that has the first `width` fields."""
+        return json.dumps({"server": self._server_id, "fields": FIELDS[:width]}).encode()
 
     def _add(self, size: int, lines: bytes) -> bool:
         """Append lines if the file still has this size, and return whether all were written."""
@@ -221,11 +229,12 @@ def _lines(samples: Iterable[ChartSample]) -> bytes:
     return "".join(f"\n{json.dumps(row, separators=(',', ':'))}" for row in rows).encode()
 
 
-def _parse(line: bytes) -> ChartSample | None:
+def _parse(line: bytes, width: int) -> ChartSample | None:
     try:
         time_ms, after_gap, *values = json.loads(line)
         numbers = [time_ms, *(value for value in values if value is not None)]
-        if len(values) == len(FIELDS) and all(abs(number) < VALUE_MAX for number in numbers):
+        if len(values) == width and all(abs(number) < VALUE_MAX for number in numbers):
+            values += [None] * (len(FIELDS) - width)
             return ChartSample(int(time_ms), bool(after_gap), tuple(values))
     except (ValueError, TypeError, RecursionError):
         pass

@@ -17,7 +17,6 @@ from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.change_runs import Position
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import MemberProbes, Reports
-from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.own_views import readable_events
 from zkd.server.admin.web.guesses import remember
 from zkd.server.admin.web.handlers import Site
@@ -39,7 +38,7 @@ class Console:
         self.site = site
         self.settings = tree_settings(site.config)
         self.frontends = site.frontends
-        self.monitor = Monitor(site)
+        self.monitor = site.views.monitor
         self.members = MemberProbes()
         self.reports = Reports(site.runtime_dir)
         self.cursors = Cursors[tuple[str, scans.Place]]()

@@ -281,6 +281,8 @@ class MemberStatus:
         tree = self._parts.validator.tree
         if "ensemble" in asked.parts:
             answer |= self._ensemble(forget=False)
+        if "sample" in asked.parts and self._service.begun:
+            answer["lag_ms"] = behind_ms(self._driver.core)
         if "sessions" in asked.parts and tree is not None:
             answer |= self._sessions.by_kind(tree.sessions, monotonic(), time())
         return answer

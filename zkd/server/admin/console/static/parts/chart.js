@@ -4,6 +4,7 @@ import { clock, moment } from "../lib/format.js";
 import { html, uPlot, useEffect, useRef, useState } from "../lib/libraries.js";
 import { useTheme } from "../lib/theme.js";
 
+const COLORS = 6;
 const HEIGHT = 164;
 const translucent = (rgb, alpha) => rgb.replace("rgb(", "rgba(").replace(")", `, ${alpha})`);
 
@@ -95,7 +96,7 @@ export function Chart({ label, span, times, series, format, whole = false }) {
   }
 
   const entry = ({ title, values }, index) => html`
-    <li><span class="swatch series-${index}"></span>${title} <b>${format(values.at(cursor ?? -1))}</b></li>
+    <li><span class="swatch series-${index % COLORS}"></span>${title} <b>${format(values.at(cursor ?? -1))}</b></li>
   `;
   return html`
     <div class="chart" ref=${figure}>
