@@ -36,6 +36,16 @@ def quorum_loss(booted: Machine) -> None:
     booted.until("zkd status -s zk1:2181 --json || true", "not currently serving")
 
 
+def data_deleted(booted: Machine) -> None:
+    client(booted, "zk.create('/app/config', b'workers=4', makepath=True)")
+    booted.run("zkd shell -s zk2:2181 -a digest:ops:secret deleteall /app")
+
+
+def tree_grown(booted: Machine) -> None:
+    create = "zk.create('/app/jobs/job-', bytes(100), sequence=True, makepath=True)"
+    client(booted, f"zk.add_auth('digest', 'worker:secret')\nfor n in range(300): {create}")
+
+
 def leader_flapping(booted: Machine) -> None:
     for _ in range(2):
         service = leader(booted)
@@ -133,6 +143,8 @@ def backup_fails(booted: Machine) -> None:
 
 STATES: dict[str, Callable[[Machine], None]] = {
     "quorum-loss": quorum_loss,
+    "data-deleted": data_deleted,
+    "tree-grown": tree_grown,
     "leader-flapping": leader_flapping,
     "session-expiry": session_expiry,
     "disk-full": disk_full,
