@@ -209,6 +209,9 @@ def test_undo_does_only_what_was_confirmed(server: Server, answering: Restore) -
     assert_fails(result, "concurrent_writes", "/raced")
     result = answering("y", "/raced", "--at", zxid, meanwhile=lambda: client.create("/raced/new"))
     assert_fails(result, "concurrent_writes", "/raced")
+    write = "/raced/new", b"unseen"  # to a znode that the plan deletes
+    result = answering("y", "/raced", "--at", zxid, meanwhile=lambda: client.set(*write))
+    assert_fails(result, "concurrent_writes", "/raced")
     assert (client.get("/raced")[0], client.get_children("/raced")) == (b"3", ["new"])
 
 

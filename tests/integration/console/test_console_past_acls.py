@@ -206,5 +206,5 @@ def test_a_value_beyond_a_limit_leads_to_the_command(
     config = load(None, {"dataDir": str(running.data_dir)})
     monkeypatch.setattr(past, limit, 0)
     with pytest.raises(ApiError) as refusal:
-        past.rebuilt_znode(config, zxid, "/quiet", zxid, 1 << 20)
+        past.rebuilt_znode(config, zxid, "/quiet", zxid, 1 << 20, past.TREE_BYTES_MAX)
     assert_facts(str(refusal.value), f"zkd show /quiet --at {zxid:#x}")

@@ -127,7 +127,7 @@ class ServerReader:
             status.symptoms,
             answers=status.serving or status.waits,
             serving=status.serving,
-            role="looking" if reason.code == "no_leader" else reading.role,
+            role="looking" if reason.code in ("no_leader", "data_untrusted") else reading.role,
             disk_full=reason.code == "disk_full",
             reason=reason,
         )

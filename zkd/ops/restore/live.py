@@ -273,8 +273,8 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server
     digest = hashlib.sha256()
     for verb, path in plan.steps():
         digest.update(ascii((verb, path)).encode())
-        if verb == CHANGE or (verb == CREATE and plan.replaced):
-            now, then = node_at(present, path), node_at(past, path)
+        if verb in (CHANGE, DELETE) or (verb == CREATE and plan.replaced):
+            now, then = node_at(present, path), None if verb == DELETE else node_at(past, path)
             if now:
                 digest.update(now.stat[MZXID : MZXID + 8] + (now.acl or b""))
             if now and then and (gained := gains(now.acl, then.acl)):

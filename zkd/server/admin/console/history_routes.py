@@ -191,7 +191,9 @@ def znode_at(call: Call) -> Json:
                 break
         # The data can be older than the searched changes. No transaction creates the first znodes.
         if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
-            old = past.rebuilt_znode(call.config, last, path, zxid, call.bytes_max // 2)
+            reads_all = call.caller.may_read_everything()
+            most = past.TREE_BYTES_MAX if reads_all else past_acls.TREE_BYTES_MAX
+            old = past.rebuilt_znode(call.config, last, path, zxid, call.bytes_max // 2, most)
             if old is not None:
                 _demand_past(call, timeline, zxid, node, expand(old.acl))
                 return head | _stored_state(call, path, old)

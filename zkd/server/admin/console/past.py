@@ -82,7 +82,7 @@ def point_at(timeline: ServerTimeline, zxid: int) -> Point:
 
 
 def rebuilt_znode(
-    config: Config, committed: int, path: str, zxid: int, flush_bytes: int
+    config: Config, committed: int, path: str, zxid: int, flush_bytes: int, tree_bytes_max: int
 ) -> NamedNode | None:
     """The znode just after `zxid`, rebuilt from a copy of the tree as `zkd show` does it; None if
     it did not exist. No ACL is checked. Raises ApiError."""
@@ -96,8 +96,8 @@ def rebuilt_znode(
 
     def check_tree(tree_bytes: int) -> None:
         check_time()
-        if tree_bytes > TREE_BYTES_MAX:
-            text = f"The console reads no old tree above {size_text(TREE_BYTES_MAX)}."
+        if tree_bytes > tree_bytes_max:
+            text = f"The console reads no old tree above {size_text(tree_bytes_max)}."
             raise ApiError("no_history", f"{text} {mend}")
 
     with opened(config, committed, check_tree) as timeline:

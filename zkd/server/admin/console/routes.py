@@ -71,7 +71,7 @@ ROUTES: Final = (
     ApiRoute("GET", "/runbooks", "runbooks", ensemble_routes.runbook_list, Need.STATUS),
     ApiRoute("GET", "/runbooks/{name}", "runbook", ensemble_routes.runbook, Need.STATUS),
     ApiRoute("GET", "/series", "series", load_routes.series, Need.STATUS,
-             "since_ms minutes members"),
+             "since_ms minutes members", threads="members"),
     ApiRoute("GET", "/timeline", "timeline", ensemble_routes.recent_events, Need.STATUS,
              "since_ms until_ms limit members", threads="members"),
     ApiRoute("GET", "/tenants", "tenants", ensemble_routes.tenants, Need.STATUS, threads="members"),

@@ -107,13 +107,18 @@ def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:
     since_ms = min((request["time_ms"] for request in requests), default=0)
     visible = call.visible((request["path"] for request in requests), since_ms=since_ms) - {""}
     readable = call.visible(visible, readable=True)
+    reads_all = call.caller.may_read_everything()
+
+    def shows_size(request: Json) -> bool:  # a multi is recorded with only its first path
+        return request["path"] in readable and (request["operations"] == 1 or reads_all)
+
     return [
         {
             **{name: request[name] for name in ("time_ms", "op", "operations")},
             "operation": op_name(request["op"]),
             "path": request["path"] if request["path"] in visible else None,
             **{
-                name: request[name] if request["path"] in readable else None
+                name: request[name] if shows_size(request) else None
                 for name in ("request_bytes", "reply_bytes")
             },
         }

@@ -83,5 +83,5 @@ def _election(core: QuorumPeer, lifecycle: Lifecycle, network: Network) -> Reaso
     text = "; ".join(filter(None, (NO_LEADER.text, *map(network.election.port.silence, others))))
     if lifecycle.needs_snapshot:
         why = "its data is damaged or incomplete, so the other voters must provide the leader"
-        return Reason("data_untrusted", f"{why}; {text}")
+        return Reason("data_untrusted", f"{text}; {why}")
     return Reason(NO_LEADER.code, text)
