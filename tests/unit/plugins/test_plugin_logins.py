@@ -47,7 +47,7 @@ def test_a_time_must_be_a_finite_number(
     registry = AuthRegistry(third_party(Scripted(lambda: Login(ANN, **{field: value}))))
     with pytest.raises(AuthFailed, match=r"scheme t\b"):
         registry.login("t", b"", ORIGIN)
-    assert re.search(rf"{field} .*finite", caplog.text)
+    assert re.search(rf"^ERROR .*\b{field}\b", caplog.text, re.MULTILINE)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import signal
 import threading
 from types import FunctionType
 
+from tests.harness.waiting import until
 from zkd.server.stacks import SILENT, THREADS_MAX, SilentStacks, of_threads
 from zkd.server.supervisor import process
 from zkd.server.supervisor.process import Supervisor
@@ -63,8 +64,9 @@ def test_a_process_that_hangs_outside_of_python_has_a_stack_too() -> None:
         count_for_ever(ready_w)
     try:
         os.read(ready_r, 1)
+        innermost = r"unit/server/test_stacks.py:\d+ count_for_ever < "
         for _ in range(2):
-            assert re.match(r"unit/server/test_stacks.py:\d+ count_for_ever < ", stacks.of(pid))
+            until(lambda: re.match(innermost, stacks.of(pid)))  # the child needs a turn on a core
         os.kill(pid, signal.SIGSTOP)
         os.waitpid(pid, os.WUNTRACED)
         assert re.fullmatch(r"unknown: .*state T", stacks.of(pid))

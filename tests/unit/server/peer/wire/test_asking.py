@@ -93,7 +93,7 @@ def test_a_member_is_asked_again_as_soon_as_it_is_back(on_loop: OnLoop) -> None:
             assert (await slow).reason == "unreachable"
             silence = await ask(line)
             assert silence.reason == "unreachable"
-            assert silence.text.endswith(": connection refused")
+            assert silence.text.endswith(": Connection refused")
             (await group.start(2)).admit_asker = member.askers.admit
             assert await ask(line) == BODY.decode()
 

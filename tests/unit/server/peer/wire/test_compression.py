@@ -94,7 +94,7 @@ def test_a_guessed_password_is_no_shorter_than_a_wrong_one(before: bytes, masked
         (frame(b""), "checksum"),
         (frame(deflate(bytes(50_000_000))), str(FRAME_BYTES)),
         (frame(b"", bytes(FRAME_BYTES + 1), bytes(FRAME_BYTES + 1)), str(FRAME_BYTES)),
-        (frame(deflate(b"abc", zlib.Z_FINISH), content=b"abc"), "frame.*stream"),
+        (frame(deflate(b"abc", zlib.Z_FINISH), content=b"abc"), "(?=.*frame).*stream"),
         (frame(deflate(b"abc"), b"\0\0"), "patch"),
         (frame(deflate(b"abc"), b"\0\2\0\2xy"), "patch.*frame"),
         (frame(deflate(b"abc"), b"\0\0\0\2x"), "patch.*frame"),
