@@ -15,6 +15,7 @@ from tests.harness.secured import secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 from zkd.config import load
+from zkd.server.peer.wire.login import REJECTED
 
 pytestmark = pytest.mark.slow("ensembles")
 
@@ -108,7 +109,7 @@ def test_all_members_are_restarted_and_the_leader_is_moved(ensemble):
     [
         ("host", "192.0.2.4"),
         ("ca", "ssl.quorum.trustStore"),
-        ("login", "credentials"),
+        ("login", REJECTED),
     ],
 )
 def test_a_refused_server_says_why(ensemble, tmp_path, fault, reason):

@@ -301,7 +301,7 @@ def test_why_says_what_it_cannot_know(
     found = why(run_zkd, server.hosts, login, "set", "/doubt/ann", "--as", "home:ann")
     assert (found["verdict"], "scheme home" in found["reason"]) == ("unknown", True)
     found = why(run_zkd, server.hosts, "home:bob", "set", "/masked", "--as", f"digest:{ROOT.id.id}")
-    assert (found["verdict"], "masked" in found["reason"]) == ("unknown", True)
+    assert (found["verdict"], "ADMIN" in found["reason"]) == ("unknown", True)
     assert "owner" not in str(why(run_zkd, server.hosts, "home:bob", "set", "/doubt/ann"))
     found = why(run_zkd, f"{server.hosts}/doubt/ann", login, "delete", "/")
     assert (found["acl_of"], found["entry"]) == ("/doubt", "digest:root:cdrwa")

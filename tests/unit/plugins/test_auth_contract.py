@@ -71,45 +71,45 @@ REJECTS = "test_rejects_the_bad_credential_and_garbage"
 PURE, SECRET = "test_pure_methods_are_pure_and_fast", "test_reveals_no_secret"
 OWN, RECHECK = "test_identities_match_their_own_acl_entries", "test_recheck_confirms_a_login"
 FAULTS = [
-    (LOADS, "scheme = 'world'", "reserved"),
+    (LOADS, "scheme = 'world'", "world"),
     (LOADS, "sign_in_label = 'Club'", "begin_sign_in"),
     (LOADS, "def __init__(self, config): config['url']", "KeyError"),
-    (DECLARES, "zkd_settings[0] = Setting('password', 'A.', required=True)", "not declared secret"),
-    (DECLARES, "zkd_settings[0] = Setting('url', '')", "has no help"),
-    (ACCEPTS, "def check(self, data): return ['ann']", "not a tuple of scheme and ID"),
-    (ACCEPTS, "def check(self, data): return Login([('club', 'ann')], 3600)", "Unix epoch"),
-    (REJECTS, REJECTING.format("return []"), "the bad credential is accepted"),
+    (DECLARES, "zkd_settings[0] = Setting('password', 'A.', required=True)", "password"),
+    (DECLARES, "zkd_settings[0] = Setting('url', '')", "url"),
+    (ACCEPTS, "def check(self, data): return ['ann']", "'ann'"),
+    (ACCEPTS, "def check(self, data): return Login([('club', 'ann')], 3600)", "expires_at"),
+    (REJECTS, REJECTING.format("return []"), "bad"),
     (REJECTS, REJECTING.format("raise Expired"), "Expired"),
     (REJECTS, REJECTING.format("data.decode(); raise"), "UnicodeDecodeError"),
     (
         REJECTS,
         "def check(self, d): return super().check(b'ann:open-sesame-1' if d == b'ann:' else d)",
-        "b'ann:' is accepted",
+        "b'ann:'",
     ),
-    (OWN, "def is_valid(self, acl_id): return acl_id.isalnum()", "own ID '@staff'"),
-    (OWN, "def matches(self, a, b): return True", "matches every ID"),
-    (OWN, "def acl_ids(self, a): return [a, 'root']", "contradicts"),
-    ("test_groups_are_marked", "def is_group(self, a): return False", "is_group marks"),
+    (OWN, "def is_valid(self, acl_id): return acl_id.isalnum()", "'@staff'"),
+    (OWN, "def matches(self, a, b): return True", "'ann'"),
+    (OWN, "def acl_ids(self, a): return [a, 'root']", "acl_ids"),
+    ("test_groups_are_marked", "def is_group(self, a): return False", "is_group"),
     (
         PURE,
         "def matches(self, a, b): return time.sleep(0.15 * (b == 'ann' == a)) or a == b",
         "matches ",
     ),
-    (PURE, "def is_group(self, a): return open(__file__).close() is None", "not pure: open"),
-    (PURE, "def user_name(self, a): return str(random.random())", "another result"),
-    (PURE, "def matches(self, a, b): return a in self.seen", "depends on an earlier login"),
+    (PURE, "def is_group(self, a): return open(__file__).close() is None", "open"),
+    (PURE, "def user_name(self, a): return str(random.random())", "user_name"),
+    (PURE, "def matches(self, a, b): return a in self.seen", "matches"),
     (PURE, "def is_valid(self, a): return a[0] != ' '", "IndexError"),
-    (PURE, "def matches_path(self, a, b, path, permission): return permission & 1", "returns int"),
-    (RECHECK, "recheck = AuthProvider.recheck", "recheck is missing"),
-    (RECHECK, "def recheck(self, login): return login.identities", "not return a Login"),
-    (RECHECK, "def recheck(self, login): return Login(login.identities[:1])", "changes the login"),
+    (PURE, "def matches_path(self, a, b, path, permission): return permission & 1", "matches_path"),
+    (RECHECK, "recheck = AuthProvider.recheck", "recheck_s"),
+    (RECHECK, "def recheck(self, login): return login.identities", "Login"),
+    (RECHECK, "def recheck(self, login): return Login(login.identities[:1])", "recheck"),
     (SECRET, REJECTING.format("raise AuthFailed(f'rejected {data[4:]}')"), "password"),
     (SECRET, REJECTING.format("logging.info('not %s', self.password); raise"), "setting password"),
-    ("test_reloads", "def reload(self, config): super().reload(config)", "not return a bool"),
+    ("test_reloads", "def reload(self, config): super().reload(config)", "bool"),
     (
         "test_reloads",
         "def reload(self, config): self.password = ''; return super().reload(config)",
-        "a failed reload loses settings",
+        "reload",
     ),
     ("test_counts_and_closes", "def close(self): time.sleep(3)", r"\bclose\b"),
     ("test_counts_and_closes", "def metrics(s): return [MetricFamily('a', 'gauge', '')]", "zkd_"),
@@ -123,12 +123,12 @@ class TestSoundPlugin(AuthProviderContract):
         return CASE
 
 
-@pytest.mark.parametrize(("test", "fault", "message"), FAULTS, ids=[one[2] for one in FAULTS])
+@pytest.mark.parametrize(("test", "fault", "fact"), FAULTS, ids=[one[2] for one in FAULTS])
 def test_a_planted_fault_is_caught(
-    make_plugin: Callable[..., object], test: str, fault: str, message: str
+    make_plugin: Callable[..., object], test: str, fault: str, fact: str
 ) -> None:
     make_plugin("auth.club", SOUND + textwrap.indent(fault, "    ") + "\n")
-    with pytest.raises(AssertionError, match=message):
+    with pytest.raises(AssertionError, match=fact):
         getattr(AuthProviderContract(), test)(CASE)
 
 

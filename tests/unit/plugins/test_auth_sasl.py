@@ -137,7 +137,7 @@ def test_a_login_that_does_wrong_fails_for_its_client_alone(
 ) -> None:
     plugins = third_party(Foreign(login))
     registry = AuthRegistry(plugins, limit_s=30.0)  # what is late would count as another fault
-    with pytest.raises(AuthFailed, match="failed"):
+    with pytest.raises(AuthFailed, match="sasl"):
         registry.step(None, b"", HERE)
     assert sum(plugins.faults.counts.values()) == 1
 

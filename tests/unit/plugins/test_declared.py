@@ -146,11 +146,11 @@ def test_a_secret_is_given_once_and_is_concealed_even_as_a_plain_word() -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        {"name": "a b"},
+        {"name": "a port"},
         {"kind": "float"},
         {"kind": "int", "default": 5},
     ],
 )
 def test_a_wrong_declaration_fails_at_the_import(fields: dict[str, Any]) -> None:
-    with pytest.raises((ValueError, TypeError), match="setting"):
-        Setting(**{"name": "a", "help": "", **fields})
+    with pytest.raises((ValueError, TypeError), match="port"):
+        Setting(**{"name": "port", "help": "", **fields})

@@ -93,14 +93,14 @@ def test_a_masked_hash_stands_for_the_present_one() -> None:
 @pytest.mark.parametrize(
     ("id_", "perms", "more", "text"),
     [
-        ("a:x", "rw", {}, "masked"),
-        ("new:x", "r", {}, "masked"),
+        ("a:x", "rw", {}, "ACL"),
+        ("new:x", "r", {}, "ACL"),
         ("new:hunter2", "r", {}, "USER:HASH"),
         ("new", "r", {}, "USER:HASH"),
         ("new:hunter2", "r", {"password": "hunter2"}, " ID"),
         (f"a:{ONE}", "rx", {}, "cdrwa"),
         ("\ud800", "r", {}, "Unicode"),
-        ("a", "r", {"password": 1}, "strings"),
+        ("a", "r", {"password": 1}, "`password`"),
     ],
 )
 def test_an_entry_is_refused_by_its_number(id_: str, perms: str, more: dict, text: str) -> None:

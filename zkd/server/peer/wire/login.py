@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 _HEAD: Final = Struct(">8sii")
 MAGIC: Final = bytes.fromhex("5f2435013501edcc")
 IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
+REJECTED: Final = "it rejected this server's credentials"
 TOKEN_MAX: Final = 60 << 10
 _NO_SUCH_NAME: Final = (1, 4, socket.EAI_NONAME)
 """The errors for an unknown host name: HOST_NOT_FOUND and NO_DATA of netdb.h, and EAI_NONAME."""
@@ -215,7 +216,7 @@ class ClientLogin(_Side):
     def _take(self, status: int, token: bytes) -> None:
         assert self._mechanism is not None
         if status not in (IN_PROGRESS, SUCCESS):
-            raise Malformed("it rejected this server's credentials")
+            raise Malformed(REJECTED)
         self._success = status == SUCCESS
         if not self._mechanism.done:
             self._start(self._work, token)

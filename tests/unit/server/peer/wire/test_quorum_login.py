@@ -121,7 +121,7 @@ def test_a_stranger_is_told_and_then_kept_out(config: MakeConfig) -> None:
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         server = QuorumLogins(config(), loop).server()
         client = QuorumLogins(config("guessed"), loop).client("zk2.example.com")
-        with pytest.raises(Malformed, match="credentials"):
+        with pytest.raises(Malformed, match=login.REJECTED):
             await meet(client, server)
         with pytest.raises(Malformed, match="password"):
             server.feed(b"")
