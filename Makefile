@@ -9,6 +9,8 @@ endif
 ifneq ($(shell $(PYTHON) -c 'import sys; print(sys.version_info >= (3, 11))' 2>/dev/null),True)
 $(error zkd needs Python 3.11 or later. To name one: make PYTHON=/path/to/python3.11)
 endif
+# Without cached bytecode, each of pytest's workers spends half a minute on collection.
+unexport PYTHONDONTWRITEBYTECODE
 VENV := .venv
 BIN := $(VENV)/bin
 ZKD_PORT ?= 2181

@@ -52,7 +52,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """The collected tests live until the end, so the garbage collector need not look at them."""
+    """The collected tests live until the end, so the garbage collector need not look at them.
+    It also runs less often, because tests that parse all sources allocate millions of objects."""
+    gc.set_threshold(20_000)
     gc.disable()
     try:
         return (yield)

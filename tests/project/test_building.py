@@ -23,6 +23,8 @@ from packaging.requirements import Requirement
 
 from tests.harness.servers import free_port
 
+pytestmark = pytest.mark.heavy
+
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 BUILT = ("LICENSE", "README.md", "pyproject.toml", "zkd", "plugins", "conf", "systemd", "docs")

@@ -26,6 +26,8 @@ from zkd.ops.diagnosis.config_check import loopback_findings
 from zkd.ops.ensemble.secured import installation, old_data, separation, texts
 from zkd.tree import acl
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def run(tmp_path, monkeypatch, capsys):

@@ -165,6 +165,7 @@ def test_a_command_without_a_server_has_none_of_its_options() -> None:
 
 
 @pytest.mark.parametrize("name", WITH_A_SERVER)
+@pytest.mark.heavy
 def test_the_exit_status_without_a_server(name, workstation, capsys) -> None:
     before = set(workstation.iterdir())
     with socket.socket() as refusing:

@@ -110,6 +110,7 @@ def test_clients_are_served_while_handshakes_wait(port: Port) -> None:
 @pytest.mark.parametrize(
     ("clients", "strangers", "holds"), [(STEPS_JUDGED // 2, 0, True), (5, STEPS_JUDGED, False)]
 )
+@pytest.mark.heavy
 def test_only_a_crowd_of_known_clients_holds_sessions(
     port: Port, clients: int, strangers: int, holds: bool
 ) -> None:

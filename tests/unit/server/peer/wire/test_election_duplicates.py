@@ -17,6 +17,8 @@ from zkd.server.peer.wire import duplicates as claims
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
 from zkd.server.peer.wire.election_port import ElectionNet
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -471,6 +471,7 @@ async def learners(listener: LearnerListener, *hosts: str) -> list[Raw]:
 
 
 @pytest.mark.parametrize("home", [LOCAL, "127.0.0.2", "127.0.0.3"])
+@pytest.mark.heavy
 def test_of_two_learners_with_one_number_the_log_names_both(
     on_loop: OnLoop, home: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
