@@ -69,7 +69,7 @@ run: $(VENV)/.run $(VENV)/.headers  ## a standalone server on 127.0.0.1:2181, wi
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
 
-quick: $(VENV)/.dev  ## ruff and the fast tests, in two minutes; needs no Debian package, compiler or root
+quick: $(VENV)/.dev  ## ruff and the fast tests, in three minutes; needs no Debian package, compiler or root
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins
@@ -149,7 +149,7 @@ announce:
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
-	@echo "- runs the tests: about 12 minutes (make quick: 2 minutes)"
+	@echo "- runs the tests: about 14 minutes (make quick: 3 minutes)"
 
 system:
 	@./.ci/system-packages $(SYSTEM_PACKAGES)

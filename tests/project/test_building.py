@@ -108,6 +108,7 @@ def test_a_build_without_a_compiler_ends_with_plain_python(sources: Path) -> Non
 
 
 @pytest.mark.heavy
+@pytest.mark.slow("repetitions")
 def test_the_scripts_of_an_installed_wheel_find_its_zkd(sources: Path, tmp_path: Path) -> None:
     """The environment borrows its libraries from the test's; its zkd is the wheel's."""
     wheel, _ = build_wheel(sources, ZKD_COMPILE="0")

@@ -19,7 +19,13 @@ from tests.integration.clickhouse.keeper import CREATE_IF_NOT_EXISTS, ON, REMOVE
     [
         pytest.param("without the key", marks=pytest.mark.slow("ensembles")),
         pytest.param("Apache ZooKeeper", marks=pytest.mark.apache),
-        pytest.param("1.0.0", marks=pytest.mark.skipif(lacks_history(), reason="no history")),
+        pytest.param(
+            "1.0.0",
+            marks=[
+                pytest.mark.slow("ensembles"),
+                pytest.mark.skipif(lacks_history(), reason="no history"),
+            ],
+        ),
     ],
 )
 def test_one_voter_without_the_operations_ends_the_offer(other, tmp_path):

@@ -107,6 +107,7 @@ def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
         assert json.loads(after)["version"] == json.loads(before)["version"]
 
 
+@pytest.mark.slow("ensembles")
 def test_a_host_that_does_not_answer_is_not_added(tmp_path: Path, zkd: RunZkd) -> None:
     """Its connections are accepted by the kernel, as those of a machine that hangs."""
     with members(Server, tmp_path) as found:

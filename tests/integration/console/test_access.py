@@ -157,6 +157,7 @@ def test_access_denied_leads_to_the_identities_and_the_reason(tab: Tab) -> None:
     tab.shows("The ACL grants WRITE to pass:root, digest:bob.")
 
 
+@pytest.mark.slow("console")
 def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     users = ["CN=app,O=Acme,bob", "sasl:operator,super:", "CN=a\\,b"]
     top = {

@@ -138,6 +138,7 @@ def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     expect(tab.page.locator(".legend-time").first).to_have_text(re.compile(r"\d\d:\d\d:\d\d"))
 
 
+@pytest.mark.slow("console")
 def test_a_members_samples_keep_their_peaks_and_gaps_on_the_common_time_axis(tab: Tab) -> None:
     rows = [(5, False, 4), (41, False, 9), (45, False, 1), (65, False, 2), (95, True, 3)]
     samples = [{"time_ms": ms, "after_gap": gap, "lag_ms": lag} for ms, gap, lag in rows]

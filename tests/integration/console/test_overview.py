@@ -116,6 +116,7 @@ def test_charts_reach_back_a_day_with_several_times_and_whole_counts(tab: Tab) -
     until(lambda: len(labels(".*:.*")) >= 3)
 
 
+@pytest.mark.slow("console")
 def test_samples_outlast_a_restart_which_is_a_gap(server: testing.Server) -> None:
     api = Api(port_of(server))
     saved = until(

@@ -194,6 +194,7 @@ def test_a_session_is_closed_at_any_member(scene: Scene, tab: Tab) -> None:
         ))  # fmt: skip
 
 
+@pytest.mark.slow("console")
 def test_a_local_session_leads_to_the_console_of_its_member(scene: Scene, tab: Tab) -> None:
     with wire.Client(scene.ensemble.servers[2].port, timeout_ms=30_000) as client:
         tab.open("sessions", id=hex(client.session.session))

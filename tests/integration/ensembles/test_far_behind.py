@@ -52,6 +52,7 @@ def test_a_follower_serves_after_a_long_diff(is_needed_for_the_quorum):
         assert "member.diverged" not in server.log.read_text()
 
 
+@pytest.mark.slow("ensembles")
 def test_a_frontend_without_a_role_does_not_keep_a_diff_in_the_wal():
     with Ensemble(3, **SMALL) as ensemble:
         leader = ensemble.servers[ensemble.leader()]

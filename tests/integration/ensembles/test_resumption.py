@@ -434,6 +434,7 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
 
 
 @pytest.mark.parametrize("local", ["false", slow("true", suite="ensembles")])
+@pytest.mark.slow("ensembles")
 def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(local):
     with wired(1, (4,), syncLimit=10, localSessionsEnabled=local, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)

@@ -126,6 +126,7 @@ def test_a_server_whose_back_ends_have_names_serves(tmp_path, environment) -> No
             until(lambda host=host: f"({host}.invalid)" in logs_in(tmp_path), 30, why=host)
 
 
+@pytest.mark.slow("ensembles")
 def test_members_serve_while_the_name_of_a_third_is_looked_up(tmp_path, environment) -> None:
     kind = Kind("sasl", PLAIN | SASL | ALL_WORDS | BETWEEN_MEMBERS, members=2)
     with serving(kind, tmp_path, environment) as servers, servers.owner() as owner:

@@ -154,6 +154,7 @@ def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None
     assert "key or key.file: The signing key." in text
 
 
+@pytest.mark.slow("repetitions")
 def test_the_documented_contract_test_passes(python: Path, tmp_path: Path) -> None:
     file = tmp_path / "test_token.py"
     file.write_text(documented_files()[file.name])

@@ -235,6 +235,7 @@ def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     assert "Insufficient" in ensemble.run(*at_one, "ls", "/app", user="billing", status=1)
 
 
+@pytest.mark.slow("repetitions")
 def test_prometheus_scrapes_all_members_with_the_written_configuration(ensemble, prometheus):
     def scraped():
         found = prometheus.query('znode_count{job="zkd", ensemble="main"}')

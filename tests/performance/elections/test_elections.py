@@ -34,6 +34,7 @@ def test_clients_of_surviving_servers_notice_nothing(running, name):
     assert done.writes >= 9
 
 
+@pytest.mark.slow("repetitions")
 def test_planted_duplicates_are_found(running):
     async def plant(scene):
         with connect(scene.members, scene.target) as client:
