@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
+from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
 from zkd.storage import identity
@@ -179,6 +180,7 @@ class EpochConflict:
         self._config = config
         self._below: LeaderBelow | None = None
         """The last report of a leader with too low an epoch; None once that is over."""
+        self._attempts = 0
         self._lasting_at = 0.0
         self._is_lasting = False
         self.repeats = False
@@ -189,7 +191,7 @@ class EpochConflict:
         """Why the leader's epoch is too low to follow, and the remedy; otherwise empty."""
         if self._below is None:
             return NO_REASON
-        text = self._why(self._below)
+        text = Attempts(self._attempts, self._why(self._below)).after("it cannot follow")
         if self._is_lasting:
             text += f". {self._remedy(self._below, 'CONFIG')}"
         return Reason("epoch_conflict", text)
@@ -197,6 +199,7 @@ class EpochConflict:
     def report(self, output: LeaderBelow, now: float) -> None:
         """Log that the leader's epoch is below this server's, unless that was just logged."""
         self.repeats = True
+        self._attempts = self._attempts + 1 if output == self._below else 1
         if output != self._below:
             self._below, self._is_lasting = output, False
             self._lasting_at = now + self._sync_s

@@ -21,6 +21,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from zkd.base.addresses import is_loopback
+from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute import election
 from zkd.base.system.network import bind_code, show
@@ -74,7 +75,7 @@ class ElectionNet:
         self._moving = asyncio.Lock()
         self.tasks = sockets.Tasks(loop)
         self._next_anonymous = -1
-        self._rejections: dict[int, str] = {}
+        self._rejections: dict[int, Attempts] = {}
         self.duplicates = Duplicates(loop, settings, self)
         self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
         """Returns the handler for a member's connection for questions; if None, refuse all."""
@@ -167,9 +168,9 @@ class ElectionNet:
 
     def rejection(self) -> str:
         """Return a description of one member's TLS or SASL failure with this server, or ""."""
-        for sid, reason in sorted(self._rejections.items()):
+        for sid, attempts in sorted(self._rejections.items()):
             if sid in self._members:
-                return f"server {sid} and this server cannot connect: {reason}"
+                return attempts.after(f"server {sid} and this server cannot connect")
         return ""
 
     def silence(self, sid: int) -> str:
@@ -304,10 +305,10 @@ class ElectionNet:
 
     def _note_rejection(self, peer: ElectionPeer, reason: str) -> None:
         """Record why TLS or SASL with a server fails ("": it does not), and log a new reason."""
-        before = self._rejections.pop(peer.sid, "")
+        before = self._rejections.pop(peer.sid, Attempts())
         if reason and peer.sid in self._members:
-            self._rejections[peer.sid] = reason
-            if reason != before:
+            self._rejections[peer.sid] = Attempts(before.count + 1, reason)
+            if reason != before.error:
                 log.warning("election.rejected", per=peer.sid, sid=peer.sid, reason=reason)
 
     def _pause(self, peer: ElectionPeer) -> None:
