@@ -1,7 +1,6 @@
 """`zkd status`: show the state of servers, as reported by their four-letter commands.
 
-The table has one column per server, or one row per server if there are many. The exit status is 0
-only if every server accepts reads and writes.
+The table has one column per server, or one row per server if there are many.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ import click
 from zkd.base.escape import printable
 from zkd.base.units import duration, size
 from zkd.cli import options, tables, terminal
-from zkd.ops.client.server_status import ServerStatus
+from zkd.ops.client.server_status import ServerStatus, all_healthy
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.checkup import awaited_statuses
 from zkd.ops.ensemble.member import short_version
@@ -56,7 +55,8 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     The command uses four-letter commands, so it also works with Apache ZooKeeper as far as the
     whitelist allows.
 
-    Exit status: 0 if clients can read and write on every server, otherwise 1.
+    Exit status: 0 if clients can read and write on every server, otherwise 1. A leader with
+    leaderServes=no counts only if no other server is named.
     """
     statuses = awaited_statuses(target, wait)
     if as_json:
@@ -65,7 +65,7 @@ def status(target: Target, wait: float, as_json: bool) -> None:
         _print_details(statuses[0])
     else:
         _print_comparison(statuses)
-    raise SystemExit(0 if all(server.usable for server in statuses) else 1)
+    raise SystemExit(0 if all_healthy(statuses) else 1)
 
 
 def _number(value: float) -> str:

@@ -52,6 +52,23 @@ def test_all_restart_under_load_and_the_leader_is_last(tmp_path: Path, run_zkd: 
         ensemble.alike(writer.stop())
 
 
+@pytest.mark.slow("repetitions")
+def test_a_leader_without_clients_restarts_like_any_other(tmp_path: Path, run_zkd: RunZkd) -> None:
+    with (
+        Ensemble(3, started=False, leaderServes="no") as ensemble,
+        operator(tmp_path, restarts(ensemble)) as order,
+    ):
+        ensemble.start(2, 3)
+        ensemble.serving(2)
+        ensemble.start(1)
+        ensemble.serving(1)
+        restart = ("ensemble", "restart", hosts_of(ensemble))
+        _, text = run_zkd(*restart, "--run", "test {id}", "--done", "1,2", "--wait", "1")
+        assert_error(text, "server_running")
+        status, text = run_zkd(*restart, "--run", by(tmp_path))
+        assert (status, order) == (0, [1, 2, 3]), text
+
+
 def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: RunZkd) -> None:
     with Ensemble(3) as ensemble, operator(tmp_path, restarts(ensemble)) as order:
         hosts, first = hosts_of(ensemble), min({1, 2, 3} - {ensemble.leader()})

@@ -127,6 +127,7 @@ def test_a_leader_without_clients_is_no_failure(run_zkd: RunZkd) -> None:
         ensemble.serving(1, 2)
         hosts = ",".join(server.hosts for server in ensemble.servers.values())
         assert run_zkd("status", leader.hosts)[0] == 1, "clients cannot use it"
+        assert run_zkd("status", hosts, "--wait", "30")[0] == run_zkd("ensemble", hosts)[0] == 0
         until(lambda: run_zkd("doctor", hosts)[0] == 0, why=lambda: run_zkd("doctor", hosts))
         until(lambda: json.loads(run_zkd("ensemble", "status", hosts, "--json")[1])["may_be_lost"])
         outages = {"not_serving", "member_not_serving", "quorum_at_risk"}

@@ -13,6 +13,7 @@ from zkd.cli.ensemble.recover import fork, recover
 from zkd.cli.ensemble.restart import restart, upgrade
 from zkd.cli.tables import plain, width_of
 from zkd.ops.client.addresses import DEFAULT_PORT
+from zkd.ops.client.server_status import all_healthy
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import strength_of
@@ -51,14 +52,14 @@ def status(target: Target, as_json: bool) -> None:
     `conf`.
 
     Exit status: 0 if clients can read and write on every member, otherwise 1. The reasons are
-    printed below the table.
+    printed below the table. A leader with leaderServes=no does not count.
     """
     surveyed = survey(target.server, target)
     if as_json:
         options.print_json(as_object(surveyed))
     else:
         print_table(surveyed)
-    raise SystemExit(0 if all(member.status.usable for member in surveyed.members) else 1)
+    raise SystemExit(0 if all_healthy([member.status for member in surveyed.members]) else 1)
 
 
 for command in (
@@ -117,8 +118,6 @@ def _silence(member: MemberInfo) -> str:
     """Return the text that replaces the role of a member that does not serve."""
     if member.status.other_id is not None:
         return "not queried"
-    if member.status.only_leads:
-        return "leader"
     return "waiting" if member.waits else "no response"
 
 

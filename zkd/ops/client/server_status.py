@@ -107,6 +107,11 @@ class ServerStatus:
         """Whether the server is a healthy leader that is configured to take no clients."""
         return self.code == LEADER_ONLY.code
 
+    @property
+    def healthy(self) -> bool:
+        """Whether the server does all that it is configured to do."""
+        return self.usable or self.only_leads
+
     def fail(self, code: str, error: str) -> None:
         """Record why clients cannot read or write at this server."""
         self.code, self.error = code, error
@@ -124,6 +129,11 @@ class ServerStatus:
         head = {"server": self.server, "serving": self.serving, "error": self.error}
         head |= {"code": self.code} if self.code else {}
         return head | self.facts | {"processes": self.processes}
+
+
+def all_healthy(statuses: Sequence[ServerStatus]) -> bool:
+    """Return whether all of these servers are healthy, and clients can use at least one."""
+    return all(one.healthy for one in statuses) and any(one.usable for one in statuses)
 
 
 def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStatus:

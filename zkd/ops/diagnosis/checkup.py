@@ -76,7 +76,7 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
 
 
 def _takes_all_writes(status: ServerStatus) -> bool:
-    return status.usable and all(one.code != "tree_full" for one in problems(status.symptoms))
+    return status.healthy and all(one.code != "tree_full" for one in problems(status.symptoms))
 
 
 def faults_of(status: ServerStatus) -> list[Reason]:

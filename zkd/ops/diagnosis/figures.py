@@ -147,8 +147,6 @@ def with_load(figures: Figures, load: Load) -> Figures:
 def _role(member: MemberInfo) -> str:
     """Return a member's role, which is empty if it does not serve. The role is unknown if the
     server lines name no client ports, and another member answers at the guessed address."""
-    if member.status.only_leads:
-        return "leader"
     return member.mode if member.status.other_id is None else UNKNOWN
 
 

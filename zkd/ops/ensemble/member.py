@@ -51,8 +51,9 @@ class MemberInfo:
 
     @property
     def mode(self) -> str:
-        """The member's mode, such as leader, follower or observer; empty if it serves no
-        clients."""
+        """The member's mode, such as leader, follower or observer; empty if it fails to serve."""
+        if self.status.only_leads:
+            return "leader"
         return str(self.status.facts.get("mode", "")) if self.status.serving else ""
 
     @property
@@ -62,8 +63,12 @@ class MemberInfo:
 
     @property
     def zxid(self) -> int | None:
-        """The zxid of the last transaction that the member has applied."""
-        text = self.status.facts.get("zxid")
+        """The zxid of the last transaction that the member has applied. A leader without
+        clients reports only the last one that it has logged."""
+        facts = self.status.facts
+        if self.status.only_leads and "logged_zxid" in facts:
+            return max(int(facts["logged_zxid"], 16), int(facts["logged_epoch"]) << 32)
+        text = facts.get("zxid")
         return int(text, 16) if text else None
 
     @property
@@ -123,13 +128,9 @@ class Survey:
         """The members that lead: several only if their lists of servers differ."""
         return [member for member in self.members if member.mode == "leader"]
 
-    def usable(self) -> frozenset[int]:
-        """The numbers of the members where clients can read and write."""
-        return ids(member for member in self.members if member.status.usable)
-
     def working(self) -> frozenset[int]:
-        """The numbers of the usable members, and of a leader that takes no clients on purpose."""
-        return self.usable() | ids(member for member in self.members if member.status.only_leads)
+        """The numbers of the healthy members."""
+        return ids(member for member in self.members if member.status.healthy)
 
     def unasked(self) -> frozenset[int]:
         """The numbers of the members at whose presumed address another member has answered."""

@@ -32,7 +32,7 @@ def hindrances(ensemble: Survey) -> Iterator[Reason]:
     for member in ensemble.members:
         if member.status.other_id is not None:
             yield Reason("other_server", f"{member.name} was not queried: {member.status.error}")
-        elif not member.status.usable:
+        elif not member.status.healthy:
             yield Reason("not_serving", f"{member.name} is not serving: {member.status.error}")
         elif member.lag is None:
             yield Reason("no_leader", f"{member.name} is not following a reachable leader")
@@ -45,5 +45,5 @@ def hindrances(ensemble: Survey) -> Iterator[Reason]:
 
 def irreplaceable(ensemble: Survey, members: Collection[MemberInfo]) -> list[MemberInfo]:
     """Return the members without each of which the serving voters are not a quorum."""
-    alone = needed(ensemble.membership, ensemble.usable())
+    alone = needed(ensemble.membership, ensemble.working())
     return [member for member in members if member.line is not None and member.line.id in alone]

@@ -131,7 +131,7 @@ def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) 
         for sid in change.leaving:
             plan.refused += still_there(change.before.servers[sid], access.timeout_s)
     ready = {joiner.line.id for joiner in plan.joiners if not any(faults(joiner))}
-    running = ensemble.usable() | ready
+    running = ensemble.working() | ready
     plan.refused += changes.refusals(change, running, ensemble.unasked())
     return plan
 
@@ -210,7 +210,7 @@ def is_tls_only(ensemble: Survey, access: Access, port: int) -> bool:
     silent = (
         member
         for member in ensemble.members
-        if member.mode and "client_port" not in member.status.facts
+        if member.status.serving and "client_port" not in member.status.facts
     )
     return not any(
         inquire(joined(member.host, port), access.timeout_s).serving for member in silent

@@ -24,6 +24,7 @@ from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
 from zkd.ops.local.listeners import local_addresses
 from zkd.ops.reasons import one_line
+from zkd.telemetry.status.reasons import LEADER_ONLY, REASON, reasons_in
 
 HERE = "systemctl restart zkd"
 SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
@@ -327,7 +328,8 @@ class StopWatch:
             self._closes += 1
             return self._closes >= _CLOSES
         self._closes = 0
-        if NOT_SERVING in srvr:
+        codes = [reason.code for reason in reasons_in(srvr, REASON)]
+        if NOT_SERVING in srvr and LEADER_ONLY.code not in codes:
             return True
         return self.silent and self._has_started_again()
 

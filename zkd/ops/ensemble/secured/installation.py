@@ -215,7 +215,7 @@ def _finish(
         return MemberInfo(line, inquire(address, access.timeout_s, access.context()))
 
     end = time.monotonic() + wait_s
-    while not (own := asked(line)).status.usable:
+    while not (own := asked(line)).status.healthy:
         if process is not None and process.poll() is not None:
             log = member.data_dir / LOG_NAME
             tail = "\n".join(["", *read_text(log).splitlines()[-_ERROR_LINES:]])
