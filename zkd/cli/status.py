@@ -28,6 +28,11 @@ COMPARED = frozenset(
      "watch_count", "outstanding")
 )  # fmt: skip
 """The facts in a table of several servers."""
+PORT_CLOSED = (
+    "nothing listens there. The server is stopped, has failed to start, or has another address. "
+    "The end of its log has the cause: see `journalctl -u zkd` on its host, or the output of "
+    "`zkd serve`."
+)
 
 
 @click.command()
@@ -65,6 +70,8 @@ def status(target: Target, wait: float, as_json: bool) -> None:
         _print_details(statuses[0])
     else:
         _print_comparison(statuses)
+    if not as_json and (closed := [one.server for one in statuses if one.is_port_closed]):
+        terminal.say(f"{', '.join(closed)}: {PORT_CLOSED}")
     raise SystemExit(0 if all_healthy(statuses) else 1)
 
 

@@ -344,7 +344,7 @@ class DiskWatch:
         self.stalled = False
         self._timed: int | None = None
         """The zxid whose write is being timed; None if nothing waits for the disk."""
-        self._waited_ms = 0
+        self.waited_ms = 0
         self._ticked_ms = 0
 
     def tick(self, state: PeerState, *, blocked: bool) -> None:
@@ -354,8 +354,8 @@ class DiskWatch:
         self._ticked_ms = state.now_ms
         behind = positions.logged < positions.committed
         if self._timed is not None and (blocked or (behind and positions.logged < self._timed)):
-            self._waited_ms += elapsed_ms
-            self.stalled = self._waited_ms > settings.sync_ms
+            self.waited_ms += elapsed_ms
+            self.stalled = self.waited_ms > settings.sync_ms
             return
         self.answered()
         if blocked or behind:
@@ -365,4 +365,4 @@ class DiskWatch:
         """Reset the stall timer, because the disk has completed its writes."""
         self.stalled = False
         self._timed = None
-        self._waited_ms = 0
+        self.waited_ms = 0

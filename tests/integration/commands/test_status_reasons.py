@@ -107,6 +107,35 @@ def test_a_process_that_hangs_or_cannot_start_is_named(run_zkd: RunZkd) -> None:
 
 
 @pytest.mark.slow("repetitions")
+def test_read_only_mode_and_a_join_on_a_hung_disk_name_their_causes(run_zkd: RunZkd) -> None:
+    with Ensemble(3, started=False, **{"readonlymode.enabled": True}) as ensemble:
+        server = ensemble.servers[1]
+        ensemble.start(1)
+        shown(run_zkd, server, "read_only", "server 2", "server 3", "refused")
+        with still(server, "storage"):
+            ensemble.start(2, 3)
+            shown(run_zkd, server, "awaiting_disk")
+        ensemble.all_serve()
+
+
+@pytest.mark.slow("repetitions")
+def test_a_stalled_disk_is_named_before_the_sync_limit(run_zkd: RunZkd) -> None:
+    with Ensemble(3, syncLimit=1000, initLimit=1000) as ensemble:
+        leader = ensemble.leader()
+        client, follower = ensemble.client(leader), ensemble.servers[leader % 3 + 1]
+        with still(follower, "storage"):
+            client.create("/waits")
+            shown(run_zkd, follower, "disk_stalled")
+        assert run_zkd("status", follower.hosts, "--wait", "30")[0] == 0
+
+
+@pytest.mark.slow("repetitions")
+def test_a_voter_that_hangs_after_it_has_voted_is_named(run_zkd: RunZkd) -> None:
+    with Ensemble(2) as ensemble, still(ensemble.servers[2]):
+        shown(run_zkd, ensemble.servers[1], "no_leader", "server 2")
+
+
+@pytest.mark.slow("repetitions")
 def test_a_second_server_with_the_same_id_is_named(run_zkd: RunZkd) -> None:
     with Ensemble(3, started=False) as ensemble:
         ensemble.servers[2].close()

@@ -193,6 +193,14 @@ def test_a_server_that_is_not_there_is_status_1(capsys: pytest.CaptureFixture[st
     }
 
 
+def test_only_a_closed_port_points_to_the_log(capsys: pytest.CaptureFixture[str]) -> None:
+    closed = f"127.0.0.1:{free_port()}"
+    with answering({}) as address:
+        for servers in (closed, address, f"{address},{closed}"):
+            assert cli.main(["status", servers]) == 1
+            assert ("journalctl" in capsys.readouterr().out) == (closed in servers)
+
+
 def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None:
     looks = iter([False, False, True])
     monkeypatch.setattr(checkup, "LOOK_AGAIN_S", 0.0)

@@ -85,6 +85,8 @@ class ServerStatus:
     """Whether `error` is known, and not only what the server's silence may mean."""
     final: bool = False
     """Whether waiting cannot help, because the client's own settings do not fit this port."""
+    is_port_closed: bool = False
+    """Whether the host has answered that nothing listens on this port."""
     symptoms: Symptoms = field(default_factory=Symptoms)
     """The readings from which `facts["problems"]` was derived."""
     waits: bool = False
@@ -165,6 +167,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     except OSError as error:
         status.fail(*_failure(error))
         status.final = _is_final(error)
+        status.is_port_closed = isinstance(error, ConnectionRefusedError)
         return status
     status.serving = True
     if srvr:
@@ -288,7 +291,7 @@ def _guess(status: ServerStatus, tls: Tls | None, *, is_closed: bool) -> None:
         )
         status.fail("connection_lost", why if tls is None else f"{why}, {_OR_REVOKED}")
     else:
-        why = "no response in time: the server is hung, or this is not a client port"
+        why = "no response in time: the server is hung or busy, or this is not a client port"
         status.fail("no_answer", why)
 
 
@@ -322,9 +325,11 @@ def _failure(error: OSError) -> Reason:
 
 def _hindrance(srvr: str, facts: Mapping[str, Any]) -> Reason:
     """Why a server that serves does not take writes; empty if it does."""
+    given = next(iter(reasons_in(srvr, WRITES_WAIT)), NO_REASON)
     if facts.get("mode") == "read-only":
-        return Reason("read_only", "read-only mode: the server has no connection to a quorum")
-    return next(iter(reasons_in(srvr, WRITES_WAIT)), NO_REASON)
+        cause = given.text or "the server has no connection to a quorum"
+        return Reason("read_only", f"read-only mode: {cause}")
+    return given
 
 
 def _mend_exposed(facts: Mapping[str, Any]) -> str:

@@ -33,7 +33,7 @@ LEADER_ONLY: Final = Reason("leader_only", "it is the leader, and leaderServes=n
 """The reason of a healthy server that takes no clients on purpose."""
 STEPS: Final = frozenset(
     ("storage_starting", "connecting", "awaiting_followers", "synchronizing", "catching_up",
-     "loading_tree")
+     "loading_tree", "awaiting_disk")
 )  # fmt: skip
 """The codes of the steps that a healthy server passes on its way into service."""
 OWN_FAILURES: Final = frozenset(

@@ -10,8 +10,8 @@ import pytest
 from tests.harness.errors import assert_reasons
 from zkd.base.attempts import Attempts
 from zkd.server.peer.member.joining import RECENT_S, why_not_joined
-from zkd.zab.leading.leader import Leader
-from zkd.zab.learning.learner import Learner
+from zkd.zab.leading.leader import Leader, LeaderPhase
+from zkd.zab.learning.learner import Learner, LearnerPhase
 
 LOOKING = {"core.role": None, "lifecycle.looking": True}
 FAILED = {"lifecycle.attempts": Attempts(7, "WHY")}
@@ -29,7 +29,11 @@ def learner() -> Mock:
         ({"lifecycle.attempts": Attempts(1, "WHY")}, "synchronizing", ["WHY"]),
         ({"lifecycle.disk.is_behind": True}, "catching_up", ["0x10", "0x20"]),
         ({"core.serving": True}, "loading_tree", ["0x10", "0x20"]),
-        ({"core.role": Mock(spec=Leader, handlers={})}, "awaiting_followers", []),
+        ({"core.role": Mock(spec=Leader, phase=None, handlers={})}, "awaiting_followers", []),
+        ({"core.role": Mock(spec=Leader, phase=LeaderPhase.PROMISING)}, "awaiting_disk", []),
+        ({"core.role": Mock(spec=Leader, phase=LeaderPhase.ADOPTING)}, "awaiting_disk", []),
+        ({"core.role.phase": LearnerPhase.PROMISING}, "awaiting_disk", []),
+        ({"core.role.phase": LearnerPhase.PERSISTING}, "awaiting_disk", []),
         (FAILED, "join_failed", [7, "WHY", "0x30"]),
         (FAILED | LOOKING, "join_failed", [7, "WHY"]),
         (FAILED | LOOKING | {"lifecycle.looking_since": -RECENT_S}, "no_leader", ["SILENT"]),

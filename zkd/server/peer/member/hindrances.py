@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
+from zkd.base.units import duration
 from zkd.storage import identity
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
@@ -26,6 +27,8 @@ REPORTED_MAX: Final = 100
 """The most servers of other ensembles that are logged, since any host can pose as one."""
 REPORT_AFTER_S: Final = 3.0
 """How long an election waits for absent servers before a warning is logged."""
+SLOW_DISK_MS: Final = 5000
+"""How long a commit waits for the disk before the status says so, whatever syncLimit is."""
 
 
 class IdentityKeeper:
@@ -249,6 +252,14 @@ class EpochConflict:
                 f"{config} --myid {self._config.my_id} --empty`, and start it"
             )
         return "This server can follow after the next leader change; see `zkd leader move --help`"
+
+
+def slow_disk(core: QuorumPeer) -> Reason:
+    """Return the reason of a member whose disk has stalled, but has not ended its role yet."""
+    if core.disk.waited_ms < SLOW_DISK_MS:
+        return NO_REASON
+    text = f"a write has waited {duration(core.disk.waited_ms)} for the disk of this server"
+    return Reason("disk_stalled", text)
 
 
 class DiskStall:

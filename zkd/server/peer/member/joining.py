@@ -12,7 +12,7 @@ from zkd.base.attempts import REPEATED
 from zkd.base.errors import Reason
 from zkd.base.units import duration, size
 from zkd.telemetry.status.reasons import NO_LEADER, SYNCHRONIZING
-from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner, LearnerPhase
 
 if TYPE_CHECKING:
@@ -23,6 +23,13 @@ if TYPE_CHECKING:
 RECENT_S: Final = 10.0
 """For how long an election's status still shows why the last role has failed. The election usually
 finds the same leader again within that time."""
+_WRITING: Final = (
+    LearnerPhase.PROMISING,
+    LearnerPhase.PERSISTING,
+    LeaderPhase.PROMISING,
+    LeaderPhase.ADOPTING,
+)
+"""The phases in which a role waits only for this server's disk. A learner has no deadline there."""
 
 
 def is_long_election(lifecycle: Lifecycle) -> bool:
@@ -59,6 +66,10 @@ def _step(core: QuorumPeer, lifecycle: Lifecycle, network: Network) -> Reason:
     if core.serving:
         return Reason("loading_tree", f"it is loading its tree, {applied}")
     waited = duration((monotonic() - lifecycle.role_since) * 1000)
+    if role.phase in _WRITING:
+        step = SYNCHRONIZING.text if isinstance(role, Learner) else "it was elected"
+        text = f"{step}, and waits for a write to its own disk; the election ended {waited} ago"
+        return Reason("awaiting_disk", text)
     if not isinstance(role, Learner):
         text = (
             f"it was elected {waited} ago, and waits for a quorum to synchronize; "
@@ -80,7 +91,9 @@ def _step(core: QuorumPeer, lifecycle: Lifecycle, network: Network) -> Reason:
 def _election(core: QuorumPeer, lifecycle: Lifecycle, network: Network) -> Reason:
     """Name the voters that this server does not hear, each with the error of its connection."""
     others = sorted(core.election.electorate.voters - {core.state.sid})
-    text = "; ".join(filter(None, (NO_LEADER.text, *map(network.election.port.silence, others))))
+    looking_s = monotonic() - lifecycle.looking_since
+    silences = [network.election.port.silence(sid, looking_s) for sid in others]
+    text = "; ".join(filter(None, (NO_LEADER.text, *silences)))
     if lifecycle.needs_snapshot:
         why = "its data is damaged or incomplete, so the other voters must provide the leader"
         return Reason("data_untrusted", f"{text}; {why}")

@@ -11,12 +11,12 @@ from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.queries import MoveLeader, Query, Reply, Reset, Statistics, reply
-from zkd.base.errors import NO_REASON, Reason
+from zkd.base.errors import Reason
 from zkd.base.jute.quorum import Kind
 from zkd.config.derived import staleness_s
 from zkd.server.child import Child
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.hindrances import election_blocker
+from zkd.server.peer.member.hindrances import election_blocker, slow_disk
 from zkd.server.peer.member.joining import is_long_election, why_not_joined
 from zkd.server.peer.member.lag import Behind, LearnerMonitor
 from zkd.server.peer.member.leader_move import LeaderMove
@@ -312,7 +312,7 @@ class MemberStatus:
         return answer
 
     def _hindrance(self) -> Reason:
-        """Return what keeps this server from serving. Only a serving one has NO_REASON."""
+        """Return what keeps this server from serving reads and writes, or NO_REASON."""
         lifecycle, core = self._lifecycle, self._driver.core
         if lifecycle.disk_full:
             return DISK_FULL
@@ -326,7 +326,8 @@ class MemberStatus:
             return Reason("storage_starting", "the storage process is opening the data")
         if self._service.leads and not self._config.leader_serves:
             return LEADER_ONLY
-        if not self._service.begun:
+        has_joined = self._service.begun and not self._is_read_only()
+        if not has_joined:
             blocker = election_blocker(core)
             if blocker.code:
                 return blocker
@@ -334,7 +335,7 @@ class MemberStatus:
             return Reason("member_rejected", rejection)
         if lifecycle.conflict.reason.code and not is_long_election(lifecycle):
             return lifecycle.conflict.reason
-        return NO_REASON if self._service.begun else why_not_joined(core, lifecycle, self._network)
+        return slow_disk(core) if has_joined else why_not_joined(core, lifecycle, self._network)
 
     def _ensemble(self, *, forget: bool) -> dict[str, Any]:
         core = self._driver.core

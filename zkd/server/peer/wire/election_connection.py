@@ -64,6 +64,7 @@ class ElectionPeer:
     """The last notification sent to server `sid`; it is sent again on a new connection."""
     heard: bytes = b""
     """The last notification received from server `sid` on the current connection."""
+    heard_at: float = 0.0
     connection: ElectionConnection | None = None
     dialing: bool = False
     announced: tuple[Address, ...] = ()

@@ -173,11 +173,12 @@ class ElectionNet:
                 return attempts.after(f"server {sid} and this server cannot connect")
         return ""
 
-    def silence(self, sid: int) -> str:
-        """Return why this server has no vote of server `sid`, or "" if it has one."""
+    def silence(self, sid: int, within_s: float) -> str:
+        """Return why no vote of server `sid` has come in the last `within_s`, or "" if one has."""
         peer = self._peers.get(sid) or ElectionPeer(sid)
         if peer.connection is not None:
-            return "" if peer.heard else f"server {sid} is connected, but has sent no vote"
+            has_voted = peer.heard and self.loop.time() - peer.heard_at <= within_s
+            return "" if has_voted else f"server {sid} is connected, but has sent no vote"
         if peer.dials.count:
             return peer.dials.after(f"server {sid} is unreachable")
         return f"server {sid} has not connected to this server's election port"
@@ -402,7 +403,7 @@ class ElectionNet:
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         self._rejections.pop(peer.sid, None)
         if len(message) >= election.MESSAGE_MIN:
-            peer.heard = message
+            peer.heard, peer.heard_at = message, self.loop.time()
         if not self.duplicates.warned(peer, message):
             self.events.on_message(peer.sid, message)
 
