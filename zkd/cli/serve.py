@@ -75,8 +75,13 @@ def serve(arguments: Sequence[str]) -> int:
         return 0
     config, overrides = parse(arguments)
     from zkd.server.supervisor.process import run
+    from zkd.server.supervisor.systemd import Systemd
 
-    return run(config, overrides)
+    try:
+        return run(config, overrides)
+    except OperatorError as error:
+        Systemd(os.environ).refused(error)
+        raise
 
 
 def refusal_status(error: OperatorError) -> int:

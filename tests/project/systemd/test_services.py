@@ -89,6 +89,8 @@ def test_a_unit_gives_up_only_for_a_fault_in_the_configuration(booted: Machine, 
 
     booted.run(f"sed -i s/none/2181/ /etc/zkd/again.cfg; ! systemctl start {service}")
     assert property_of(booted, service, "ActiveState") == "activating"
+    status = "zkd status 127.0.0.1:2186 --json || true"
+    booted.until(f"({status}) | grep -c 'again.*port_in_use.*unit_failed' || true", "1")
     booted.run("sed -i s/2181/2186/ /etc/zkd/again.cfg")
     booted.until(f"systemctl is-active {service}", "active")
     booted.run(f"systemctl disable --now {service} zkd-snapshot@again.timer")

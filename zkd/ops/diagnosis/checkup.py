@@ -12,10 +12,13 @@ from zkd import config as configuration
 from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config, exposures
 from zkd.config.exposures import Exposure, open_secrets
+from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import ServerStatus, inquire
 from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.failed_units import failed_units
 from zkd.ops.diagnosis.readings import ServerReader, sockets_at
 from zkd.ops.local import data_folders
+from zkd.ops.local.listeners import local_addresses
 from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.server_files import require_folders
 from zkd.ops.local.service_files import closed_files
@@ -62,6 +65,10 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
             break
         time.sleep(LOOK_AGAIN_S)
     for inquired in statuses:
+        is_ended = inquired.is_port_closed and local_addresses(address_of(inquired.server)[0])
+        if is_ended and (failed := list(failed_units())):
+            inquired.reported += failed
+            inquired.list_problems()
         if inquired.serving and (reading := ServerReader(target, inquired.server).read_locally()):
             seen = reading.symptoms
             inquired.symptoms = replace(

@@ -13,7 +13,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base.attempts import public
 from zkd.base.errors import OperatorError
+from zkd.base.escape import printable
 from zkd.base.system.files import replace_bytes
 from zkd.server.supervisor.workers import Worker
 
@@ -77,6 +79,11 @@ class Systemd:
         self._feed_at = self._status_at = self._extend_at = 0.0
         self._status = ""
         self._reload_answer = _reload_answer(environ)
+
+    def refused(self, error: OperatorError) -> None:
+        """Leave the cause of the server's end as the unit's status, which every user may read."""
+        code = f" (code: {error.code})" if error.code else ""
+        self.notify(f"STATUS={printable(public(error.what))}{code}")
 
     def notify(self, state: str) -> None:
         """Send lines of sd_notify(3). Does nothing without a service manager."""
