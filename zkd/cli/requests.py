@@ -26,8 +26,9 @@ def requests(
     at least half of the lines are writes if there are enough. To find out who changed or deleted a
     znode, use `zkd history`.
 
-    For a write, ms is the time until the front-end forwarded it. The total duration of a slow write
-    is in the server log.
+    Bytes is the size of the request, without its reply. For a write or a long listing, ms is only
+    the time until the front-end forwarded or began it. The total duration of a slow request is in
+    the server log.
     """
     rows = last_requests(target.sockets, last, session, path, terminal.tell)
     if as_json:

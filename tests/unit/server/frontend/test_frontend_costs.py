@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from time import monotonic
 from typing import Any
 
@@ -11,6 +12,8 @@ from one_process import Client, InOneProcess
 from tests.harness import wire
 from zkd.base.bus.queries import RecentRequests
 from zkd.base.jute.names import OP_LABELS
+from zkd.server.frontend.reading import long_reads
+from zkd.server.frontend.reading.reads import SLICE_NAMES
 from zkd.server.frontend.reporting.costs import FIELDS, RECENT_MAX
 from zkd.telemetry.status.top import top_lists
 
@@ -52,6 +55,22 @@ def test_a_long_read_is_charged_once(front: InOneProcess) -> None:
     client.request(wire.GET_ALL_CHILDREN_NUMBER, wire.text("/"))
     front.until(client.replies)
     assert recent(client) == [(OP_LABELS[wire.GET_ALL_CHILDREN_NUMBER], "/", 1, 6, 4)]
+
+
+@pytest.mark.parametrize("op", [wire.GET_CHILDREN, wire.GET_CHILDREN2])
+def test_the_latency_of_a_long_read_covers_all_its_steps(
+    front: InOneProcess, monkeypatch: pytest.MonkeyPatch, op: int
+) -> None:
+    client, metrics = front.client(), front.frontend.reporters.request_metrics
+    client.ask(wire.MULTI, wire.multi([create("/n", 0, wire.SEQUENTIAL)] * (SLICE_NAMES + 1)))
+    monkeypatch.setattr(long_reads, "monotonic", count(monotonic(), 100).__next__)
+    before = metrics.latency()[0]
+    client.request(op, wire.watched("/"))
+    metrics.count()
+    front.until(client.replies)
+    requests, _, _, longest_ms = metrics.latency()
+    assert requests == before + 1
+    assert longest_ms > 99_000
 
 
 @pytest.mark.parametrize("size", [10, 900_000], ids=["at once", "streamed"])

@@ -98,6 +98,8 @@ class LongReads:
         if client.state == states.OPEN:
             read.has_held = True
             client.hold()
+        if not read.is_stream:
+            self._counters.long_begun.append(client.last_op)  # all listings share one `read.op`
         self._replica.view.holds += 1
         self._unread.reserve(read.reply_bytes)
         self._continue(read)
@@ -132,6 +134,8 @@ class LongReads:
             took_ms = (monotonic() - read.began) * 1000
             if took_ms > self._counters.slow_ms:
                 self._slow_requests.add(client, read.op, read.path, took_ms)
+        if not read.is_stream:
+            self._counters.long_ended.append((read.op, monotonic() - read.began))
         read.is_over = True
         read.steps = iter(())  # ends an unfinished generator, which frees what it holds
         self._replica.view.holds -= 1

@@ -58,6 +58,11 @@ class Counters:
         """The size of each reply in bytes. A cached reply counts only when it is first built."""
         self.waits: list[tuple[int, int, float]] = []
         """(first opcode, number of reads, ms waited) for each series of reads behind a write."""
+        self.long_begun: list[int] = []
+        """The opcodes of the reads that have begun to run in steps. Streams are left out, because
+        the client sets their pace."""
+        self.long_ended: list[tuple[int, float]] = []
+        """The opcode and the seconds of each such read that has ended."""
         self.sample_at = 0
         """The value of `packets_received` at which `RequestMetrics.sample` is next called."""
         self.traces = 0

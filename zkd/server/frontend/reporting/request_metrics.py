@@ -160,6 +160,7 @@ class RequestMetrics:
         for op, times in reads.items():
             self._count_op(op, times)
         self._count_waits(reads)
+        self._count_long_reads(reads)
         reads.pop(Op.PING, None)
         if self._samples:
             self._attribute(time.monotonic())
@@ -267,18 +268,32 @@ class RequestMetrics:
             self._seconds.of(NAMES[op]).add_some([ms / 1000 for ms in all_ms], count, total / 1000)
             fresh[op] = max(0, fresh.get(op, 0) - count)
 
+    def _count_long_reads(self, fresh: dict[int, int]) -> None:
+        """Record the latency of the reads in steps that have ended, and deduct those that have
+        begun from `fresh`."""
+        counters = self._counters
+        for op in counters.long_begun:
+            fresh[op] = max(0, fresh.get(op, 0) - 1)
+        for op, seconds in counters.long_ended:
+            self._add_reads(op, [seconds], 1)
+        counters.long_begun.clear()
+        counters.long_ended.clear()
+
     def _count_reads(self, fresh: dict[int, int], late_s: float) -> None:
         """Record estimated latencies for `fresh`, the number of new reads by opcode."""
         took_s, self._took_s = sorted(self._took_s) or [0.0], []
         for op, times in fresh.items():
             if times:
-                some = [took + late_s for took in took_s[:times]]
-                total_s = sum(some) / len(some) * times
-                self._seconds.of(NAMES[op]).add_some(some, times, total_s)
-                all_ms = [int(seconds * 1000) for seconds in some]
-                known = (times, int(total_s * 1000), all_ms[0], all_ms[-1])
-                self._read.add_sum(*known, *all_ms)
-                self._read_final.add_sum(*known, *all_ms)
+                self._add_reads(op, [took + late_s for took in took_s[:times]], times)
+
+    def _add_reads(self, op: int, some: list[float], times: int) -> None:
+        """Record `times` reads, given the ascending latencies of some of them in seconds."""
+        total_s = sum(some) / len(some) * times
+        self._seconds.of(NAMES[op]).add_some(some, times, total_s)
+        all_ms = [int(seconds * 1000) for seconds in some]
+        known = (times, int(total_s * 1000), all_ms[0], all_ms[-1])
+        self._read.add_sum(*known, *all_ms)
+        self._read_final.add_sum(*known, *all_ms)
 
     def _count_writes(self, op: int, latencies: list[float]) -> None:
         if op not in NAMES:
