@@ -41,6 +41,8 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
     for key in keys.TABLE:
         if not key.attribute or key.action in (KeyAction.IGNORE, KeyAction.REFUSE):
             continue
+        if key.name == "dynamicConfigFile":  # the server rewrites it; the members are compared
+            continue
         read = attrgetter(key.attribute)
         value = read(new)
         if value == read(old):

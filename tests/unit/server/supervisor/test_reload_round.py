@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from tests.harness.errors import matches, raises
-from zkd.config import load
+from zkd.config import Config, load
 from zkd.server.supervisor.reloading import ANSWERS_WITHIN_S, ReloadRound
 from zkd.server.supervisor.workers import Worker
 
@@ -48,3 +50,16 @@ def test_silence_refuses_the_reload_and_an_earlier_rounds_answer_does_not_count(
 def test_keys_that_do_not_fit_in_a_message_are_refused() -> None:
     with raises("too_large", "plugin.*"):
         begun({"plugin.auth.a.x": "x" * 70_000})
+
+
+def test_only_the_content_of_the_dynamic_file_can_require_a_restart(tmp_path: Path) -> None:
+    def with_file(name: str, port: int) -> Config:
+        lines = (f"server.{n}=127.0.0.{n}:{port}:3888\n" for n in (1, 2, 3))
+        (tmp_path / name).write_text("".join(lines))
+        paths = {"dataDir": str(tmp_path), "dynamicConfigFile": str(tmp_path / name)}
+        return load(None, paths | {"initLimit": "10", "syncLimit": "5"})
+
+    (tmp_path / "myid").write_text("1")
+    old = with_file("first", 2888)
+    assert ReloadRound(1, old, with_file("same", 2888), [], 0).needs_restart == ()
+    assert ReloadRound(1, old, with_file("other", 2889), [], 0).needs_restart == ("server.N",)
