@@ -160,7 +160,11 @@ def _print_changes(preview: Preview, authors: undoing.Authors, *, whole: bool) -
             terminal.say(f"    {entry.author_unknown.text}")
     if authors.other_changes:
         print(f"{plural(authors.other_changes, 'change')} by other sessions")
-    if not (preview.request.only_znode and preview.plan.size) or preview.plan.omitted:
+    plan, request = preview.plan, preview.request
+    is_single = request.only_znode or all(
+        step == (live.CHANGE, request.below) for step in plan.steps()
+    )
+    if not (is_single and plan.size) or plan.omitted:
         return
     lines = data_lines(*undoing.values_of(preview))
     shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:LINES_SHOWN]]

@@ -244,6 +244,16 @@ def test_undo_to_a_point_in_time_names_only_whom_it_affects(
     assert undo("/timed", "--at", "now")[0] == 0, "an empty plan needs no confirmation"
 
 
+def test_undo_to_a_point_in_time_shows_the_value_of_a_single_znode(
+    server: Server, undo: Restore
+) -> None:
+    client = server.client()
+    zxid = client.set(client.create("/valued"), b"workers=4").mzxid
+    client.set("/valued", b"workers=8")
+    text = undo("/valued", "--at", zxid, "--plan")[1]
+    assert re.findall(r"workers=(\d)", text) == ["8", "4"]
+
+
 def test_a_misplaced_argument_gets_a_hint(server: Server, run_zkd: RunZkd, tmp_path) -> None:
     data, znode = server.data_dir, "/misplaced/znode"
     for arguments in [
