@@ -129,6 +129,8 @@ PROBLEMS_MAX: Final = 3
 GAP: Final = 3
 COST_PARTS_FROM: Final = 72
 THREE_COLUMNS_FROM: Final = 150
+BLANK_LINES_FROM: Final = 30
+ROWS_WANTED: Final = 3
 SEVERITY_STYLES: Final = {"info": "", "warning": "yellow", "error": "bold red"}
 NOT_LOCAL: Final = (
     "Percentiles, top lists and events require a zkd server on this host,",
@@ -143,7 +145,8 @@ def screen(figures: Figures, width: int, height: int, *, live: bool = False) -> 
     """At most `height` lines of at most `width` columns. `live` adds the key that quits."""
     lines = [_title(figures, width, live), *_problems(figures, width), *_members(figures)]
     if figures.role or figures.top is not None:
-        lines += [Text(), *_rates(figures), Text()]
+        gap = [Text()] * (figures.top is None or height >= BLANK_LINES_FROM)
+        lines += [*gap, *_rates(figures), *gap]
     if figures.top is not None:
         lines += _included(figures)
         lines += _lists(figures, figures.top, width, height - len(lines), live)
@@ -247,6 +250,7 @@ def _timing(name: str, timing: Timing) -> Text:
 def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool) -> list[Text]:
     """The costliest sessions, then six lists in two or three columns, in at most `room` lines.
 
+    If the lists would be too short, the paths read and written give way: their cost is listed.
     With `steady`, short lists are padded, so that the others keep their places between screens.
     """
     lists: list[tuple[str, str, Pairs]] = [
@@ -258,9 +262,11 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
         ("Slow requests", "ms", [_slow(request, figures) for request in figures.slow_requests]),
     ]
     columns = 3 if width >= THREE_COLUMNS_FROM else 2
+    room -= min(1 + len(figures.events), max(3, room // 4)) if figures.events else 0
+    if columns == 2 and room < (1 + len(lists) // columns) * (1 + ROWS_WANTED):
+        del lists[2:4]
     bands = [lists[start : start + columns] for start in range(0, len(lists), columns)]
     column_width = (width - GAP * (columns - 1)) // columns
-    room -= min(1 + len(figures.events), max(3, room // 4)) if figures.events else 0
     spaced = room >= (len(bands) + 1) * 6
     rows = max(1, room // (len(bands) + 1) - 1 - spaced)
     first_rows = max(1, room - len(bands) * (rows + 1 + spaced) - 1 - spaced)

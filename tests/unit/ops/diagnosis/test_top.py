@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, replace
+from types import SimpleNamespace
 
 import pytest
 from rich.cells import cell_len
@@ -91,3 +92,20 @@ def test_the_costs_of_members_add_up_and_an_older_member_counts_requests() -> No
     lines = screen(figures_of("zk", now, now, [], 0), 80, 24).plain.split("\n")
     first = next(line for line in lines if line.startswith("0x")).split()
     assert (first[:3], first[-2:]) == (["0x1", "@2,1", "1"], ["500", "503"])
+
+
+@pytest.mark.parametrize(("height", "has_reads"), [(24, False), (40, True)])
+def test_a_low_screen_has_fewer_lists_instead_of_shorter_ones(height: int, has_reads: bool) -> None:
+    kinds = "session_requests", "path_cost", "user_requests", "path_reads"
+    rates = {f"zkd_top_{kind}_rate": {f"{kind}{n}": 5.0 for n in range(9)} for kind in kinds}
+    now = reading(1, [0.1])
+    now.top = top_lists([rates])
+    figures = replace(
+        figures_of("zk", now, now, [], 0),
+        members=[{"id": 1, "role": "leader", "lag": 0}],
+        included_members=[1],
+        events=[SimpleNamespace(time_ms=0, server="server 1", text="joined", severity="info")] * 9,
+    )
+    text = screen(figures, 80, height, live=True).plain
+    assert [text.count(kind) >= 3 for kind in kinds] == [True, True, True, has_reads]
+    assert text.count("joined") >= 2
