@@ -178,3 +178,16 @@ def test_the_syntax_follows_the_name_or_else_the_text(tab: Tab) -> None:
         ("/a", "host:2181", "Text"),
     ]:
         assert tab.page.evaluate(CALL, ["syntaxOf", path, text]) == syntax, text
+
+
+@pytest.mark.slow("console")
+def test_the_data_of_a_new_child_is_recognized_and_formatted(tab: Tab, client: KazooClient) -> None:
+    tab.open("tree", path="/")
+    tab.button("New child").click()
+    expect(tab.page.locator("dialog .cm-content")).to_be_visible()
+    tab.page.keyboard.type("child")
+    tab.page.get_by_role("textbox", name="Data").fill('{"a":1}')
+    tab.button("Format").click()
+    tab.button("Create").click()
+    expect(tab.page.locator(".znode-head h2")).to_contain_text("child")
+    assert client.get("/child")[0].decode().strip() == json.dumps({"a": 1}, indent=2)

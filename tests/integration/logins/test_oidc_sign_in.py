@@ -300,7 +300,7 @@ def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
 
         tab.button("New child").click()
         tab.page.get_by_label("Name", exact=True).fill("step")
-        tab.page.locator("textarea").fill("of the child")
+        tab.page.get_by_role("textbox", name="Data").fill("of the child")
         sign_in_again_as("ann")
         tab.button("Create").click()
         expect(tab.page.locator(".znode h2").first).to_contain_text("step")

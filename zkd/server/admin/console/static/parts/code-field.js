@@ -78,7 +78,9 @@ function createView(host, label, text, onInput) {
  */
 export function CodeField({ label, path, text, plain, view, onInput }) {
   const host = useRef();
-  const [syntax, setSyntax] = useState(() => (plain ? "Text" : syntaxOf(path, text)));
+  // The syntax of a field that starts empty follows its text, until the user chooses one.
+  const [chosen, setSyntax] = useState(() => (plain ? "Text" : text && syntaxOf(path, text)));
+  const syntax = chosen || syntaxOf(path, text);
   const [verdict, setVerdict] = useState({});
   const pause = useRef();
   const { grammar, layouts } = SYNTAXES[syntax];

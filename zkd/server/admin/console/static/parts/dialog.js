@@ -6,7 +6,7 @@ import { Message } from "./text.js";
 
 /** A key that is held down must not answer a second question that the user has not read. */
 function ignoreHeldEnter(event) {
-  if (event.repeat && event.key === "Enter" && event.target.localName !== "textarea") event.preventDefault();
+  if (event.repeat && event.key === "Enter") event.preventDefault();
 }
 
 /**

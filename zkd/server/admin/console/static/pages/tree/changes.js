@@ -3,21 +3,27 @@
 import { send } from "../../lib/api.js";
 import { fromText, toBase64 } from "../../lib/bytes.js";
 import { drafts, newChildOf } from "../../lib/drafts.js";
-import { html, useRef } from "../../lib/libraries.js";
-import { useApi } from "../../lib/load.js";
+import { html, useRef, useState } from "../../lib/libraries.js";
+import { useApi, useLoad } from "../../lib/load.js";
 import { childOf } from "../../lib/paths.js";
 import { go } from "../../lib/router.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Notice } from "../../parts/layout.js";
+import { Loaded } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
 import { Irreversible } from "./subtree.js";
 
 export function Create({ znode, onDone, onClose }) {
   const name = useRef();
-  const data = useRef();
+  const view = useRef();
   const key = newChildOf(znode.path);
-  const draft = drafts.get(key);
-  const keep = () => drafts.set(key, { name: name.current.value, text: data.current.value });
+  const [draft, setDraft] = useState(drafts.get(key) ?? { name: "", text: "" });
+  const editor = useLoad("editor", () => import("../../parts/code-field.js"));
+
+  function keep(text) {
+    drafts.set(key, { name: name.current.value, text });
+    setDraft(drafts.get(key));
+  }
 
   function close() {
     drafts.delete(key);
@@ -27,25 +33,24 @@ export function Create({ znode, onDone, onClose }) {
   async function create() {
     if (!/^[^/]+$/.test(name.current.value)) throw new Error("Enter a name without a slash.");
     const path = childOf(znode.path, name.current.value);
-    await send("POST", "znode", { path }, { data: toBase64(fromText(data.current.value)) });
+    await send("POST", "znode", { path }, { data: toBase64(fromText(draft.text)) });
     drafts.delete(key);
     onDone();
     go("tree", { path });
   }
 
+  const field = ({ CodeField }) =>
+    html`<${CodeField} label="Data" path=${draft.name} text=${draft.text} view=${view} onInput=${keep} />`;
   return html`
-    <${Confirm} title="New child" verb="Create" tone="primary" onConfirm=${create} onClose=${close}>
+    <${Confirm} title="New child" verb="Create" tone="primary" kind="wide" onConfirm=${create} onClose=${close}>
       <p>
         Creates a persistent znode under <span class="mono"><${Text} value=${znode.path} /></span>, with the same ACL.
       </p>
       <label>
-        Name<input ref=${name} defaultValue=${draft?.name} onInput=${keep} class="mono" autofocus autocomplete="off"
-          autocapitalize="off" spellcheck=${false} />
+        Name<input ref=${name} value=${draft.name} onInput=${() => keep(draft.text)} class="mono" autofocus
+          autocomplete="off" autocapitalize="off" spellcheck=${false} />
       </label>
-      <label>
-        Data<textarea ref=${data} defaultValue=${draft?.text} onInput=${keep} class="mono" rows="5"
-          spellcheck=${false}></textarea>
-      </label>
+      <${Loaded} result=${editor}>${field}<//>
     <//>
   `;
 }
