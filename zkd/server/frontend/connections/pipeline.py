@@ -218,7 +218,7 @@ class Pipeline:
         metered = self._tenants.on
         pos = 0
         end = len(data)
-        count = slow = last = 0
+        count = slow = last = cached_bytes = 0
         turn_is_over = beyond_rate = False
         is_full = self._reply_room.is_full
         room = SCARCE_BYTES if is_full else TURN_BYTES
@@ -252,7 +252,7 @@ class Pipeline:
                     ready = BytesWriter()
                 last = pos
                 room -= len(body)
-                costs.read(client, frame, len(body))
+                cached_bytes += costs.sample(client, frame, len(body))
             else:
                 slow += 1
                 if ready is not None:
@@ -279,6 +279,8 @@ class Pipeline:
             self._queue_prepared(client, ready, data, last)
         if turn_is_over:
             self._end_turn(client)
+        if cached_bytes:
+            costs.count(client, count - slow, cached_bytes)
         if count:
             self._count(client, data, count, count - slow, pos)
         if client.state == states.CLOSED:

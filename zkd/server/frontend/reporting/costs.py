@@ -65,13 +65,15 @@ class Costs:
 
     # -- for each request ----------------------------------------------------------------------
 
-    def read(self, client: ClientConnection, frame: bytes, reply_bytes: int) -> None:
-        """Charge a read that has not been parsed. `frame` begins with its opcode."""
+    def sample(self, client: ClientConnection, frame: bytes, reply_bytes: int) -> int:
+        """Offer a read that has not been parsed as a sample. `frame` begins with its opcode.
+        Return the read's bytes, which the caller must `count`, at best for many reads at once."""
         size = len(frame) - 4
-        estimate = self._charge(client, 1, size + reply_bytes)
+        estimate = self._sampler.offer(UNIT + size + reply_bytes)
         if estimate or client.usage.followed:
             op = int_at(frame, 0)
             self._record(client, op, [path_of(op, frame)], 1, size, reply_bytes, estimate)
+        return size + reply_bytes
 
     def handled(self, client: ClientConnection, op: int, frame: bytes) -> None:
         """Charge a request whose handler has just run. A long read has no reply yet; `read_path`
@@ -79,7 +81,7 @@ class Costs:
         if op == Op.PING or op == Op.MULTI_READ or op == Op.AUTH or op == Op.SASL:
             self.count(client, 1, 0)
         elif client.out:
-            self.read(client, frame, len(client.out[-1]))
+            self.count(client, 1, self.sample(client, frame, len(client.out[-1])))
 
     def read_path(self, client: ClientConnection, op: int, path: str, reply_bytes: int) -> None:
         """Charge a long read, or one operation of a multiRead."""
