@@ -188,10 +188,13 @@ class Disk:
             os.close(old_image)
         self.needs_restart = False
 
+    def _attach(self) -> tuple[int, str]:
+        return attach(self._image)
+
     def _mount(self) -> None:
         if self._is_allocated:
             os.posix_fallocate(self._image, 0, self.mib << 20)
-        self._loop, name = _attach(self._image)
+        self._loop, name = self._attach()
         self._device = os.fstat(self._loop).st_rdev  # ours for as long as `_loop` is open
         self._tell_keeper(0)
         _run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, name, str(self.directory))
@@ -229,7 +232,7 @@ def _copy_of(image: int) -> int:
     return copy
 
 
-def _attach(image: int) -> tuple[int, str]:
+def attach(image: int) -> tuple[int, str]:
     """A free loop device for the image, open, and its name. Its last close frees it."""
     while True:
         with Path("/dev/loop-control").open("rb") as control:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.chaos.file_steps import END, FileSteps
-from tests.harness import disks
+from tests.harness import disks, slow_disk
 from tests.harness.disks import Disk
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
@@ -123,3 +123,20 @@ def test_steps_show_a_rename_of_data_that_was_not_synced(disk: Disk) -> None:
         subprocess.run(["sh", "-c", script, disk.directory], env=steps.environment, check=True)
         found = {loss.step: contents(disk.directory) for loss in steps.losses()}
     assert (found["fsync file"], found[END]) == ({"file": b""}, {"file": b"new\n"})
+
+
+def test_a_slow_disk_delays_the_reads_that_miss_the_page_cache() -> None:
+    if reason := slow_disk.missing():
+        pytest.skip(reason)
+    data = os.urandom(100_000)
+    with slow_disk.slow_disk(mib=16, delay_ms=20) as directory:
+        append(file := directory / "file", data)
+        for _ in range(2):  # no cache below the file system may serve the second round
+            slow_disk.evict(directory)
+            before, began = slow_disk.reads(directory), time.monotonic()
+            assert file.read_bytes() == data
+            assert time.monotonic() - began >= 0.02
+            assert (after := slow_disk.reads(directory)) > before
+        assert file.read_bytes() == data
+        assert slow_disk.reads(directory) == after
+    assert not directory.exists()
