@@ -12,6 +12,9 @@ from typing import Final
 
 UNIT: Final = 1024
 SAMPLES_A_TICK: Final = 32
+CROWD: Final = 4000
+SAMPLES_OF_A_CROWD: Final = 12
+"""Replaces SAMPLES_A_TICK after a tick with over CROWD requests, when CPU time is scarce."""
 NEVER: Final = 1 << 60
 
 
@@ -51,7 +54,8 @@ class WeightedSampler:
         """Adapt the gaps to the load since the previous call."""
         if self._enabled:
             is_busy = self._requests > SAMPLES_A_TICK
-            self._mean_gap = self._weight / SAMPLES_A_TICK if is_busy else 0.0
+            wanted = SAMPLES_OF_A_CROWD if self._requests > CROWD else SAMPLES_A_TICK
+            self._mean_gap = self._weight / wanted if is_busy else 0.0
             self._samples = self._weight = 0
             self._requests = 0.0
             self._draw()

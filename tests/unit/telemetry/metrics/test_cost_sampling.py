@@ -32,6 +32,15 @@ def test_few_samples_estimate_both_frequent_and_rare_large_requests() -> None:
     assert [sampler.offer(UNIT) for _ in range(SAMPLES_A_TICK)] == [UNIT] * SAMPLES_A_TICK
 
 
+def test_a_crowd_of_requests_has_fewer_samples() -> None:
+    sampler, ticks = WeightedSampler(True), []
+    for _ in range(31):
+        ticks.append([estimate for _ in range(8000) if (estimate := sampler.offer(UNIT))])
+        sampler.tick()
+    assert sum(map(len, ticks[1:])) < 30 * SAMPLES_A_TICK * 0.6
+    assert sum(map(sum, ticks)) == pytest.approx(31 * 8000 * UNIT, rel=0.15)
+
+
 @pytest.mark.parametrize(
     ("path", "keys"),
     [

@@ -23,7 +23,7 @@ from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.states import REQUEST_BYTES, Forwarded
 from zkd.server.frontend.reporting.counters import Charges
 from zkd.server.frontend.reporting.request_metrics import PATH_MAX, path_of
-from zkd.telemetry.metrics.cost import UNIT, WeightedSampler
+from zkd.telemetry.metrics.cost import SAMPLES_A_TICK, UNIT, WeightedSampler
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.shares import Shares, evenly_picked, path_pick
 from zkd.telemetry.metrics.top_keys import KEPT_MAX, RECENT_S, TopKeys, shortened
@@ -51,6 +51,8 @@ class Costs:
         self._shares = Shares(self._paths)
         self._sampled: deque[tuple[int, Any]] = deque(maxlen=SAMPLED_MAX)
         """The session and the FIELDS of each sampled request."""
+        self._unranked: list[tuple[list[str], int, int]] = []
+        """The samples that `_paths` lacks: some paths, the weight of each, and the estimate."""
         self._active: list[Charges] = []
         """The usage of the connections that have had a reply in the present period."""
         self._writers: dict[int, Charges] = {}
@@ -151,15 +153,25 @@ class Costs:
     def _charge_paths(self, paths: list[str], weight: int, estimate: int) -> None:
         """Divide a sample equally among the paths of its request."""
         picked = evenly_picked(paths, min(len(paths), PICKS_A_MULTI))
-        picks = [path_pick(_bounded(shortened(path, self._depth))) for path in picked]
-        self._shares.picked(picks, weight // len(paths))
-        self._shares.divide(estimate, time.monotonic())
+        kept = [_bounded(shortened(path, self._depth)) for path in picked]
+        self._unranked.append((kept, weight // len(paths), estimate))
+        if len(self._unranked) >= SAMPLES_A_TICK:
+            self._rank()
+
+    def _rank(self) -> None:
+        """Add the waiting samples to the paths. One at a time, they would miss the CPU's caches."""
+        now = time.monotonic()
+        for paths, weight, estimate in self._unranked:
+            self._shares.picked([path_pick(path) for path in paths], weight)
+            self._shares.divide(estimate, now)
+        self._unranked.clear()
 
     # -- reporting -----------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
         """Adapt the sampling, and end the present period if it is over."""
         self._sampler.tick()
+        self._rank()
         if now < self._began + PERIOD_S:
             return
         active = self._active + list(self._writers.values())
@@ -195,9 +207,11 @@ class Costs:
         return rates
 
     def _path_costs(self) -> dict[str, int]:
+        self._rank()
         return {path: weight // UNIT for path, weight in self._paths.top(time.monotonic()).items()}
 
     def _path_rates(self) -> dict[str, float]:
+        self._rank()
         return {path: weight / UNIT for path, weight in self._paths.rates(time.monotonic()).items()}
 
 
