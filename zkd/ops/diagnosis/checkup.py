@@ -13,12 +13,12 @@ from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config, exposures
 from zkd.config.exposures import Exposure, open_secrets
 from zkd.ops.client.addresses import address_of
-from zkd.ops.client.server_status import ServerStatus, inquire
+from zkd.ops.client.server_status import ServerStatus, all_healthy, inquire
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.failed_units import failed_units
 from zkd.ops.diagnosis.readings import ServerReader, sockets_at
 from zkd.ops.local import data_folders
-from zkd.ops.local.listeners import local_addresses
+from zkd.ops.local.listeners import is_this_host
 from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.server_files import require_folders
 from zkd.ops.local.service_files import closed_files
@@ -61,11 +61,11 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
     end = time.monotonic() + wait_s
     while True:
         statuses = [inquire(server, target.timeout_s, target.context()) for server in servers]
-        if all(map(_takes_all_writes, statuses)) or time.monotonic() >= end:
+        if (all_healthy(statuses) and all(map(_has_room, statuses))) or time.monotonic() >= end:
             break
         time.sleep(LOOK_AGAIN_S)
     for inquired in statuses:
-        is_ended = inquired.is_port_closed and local_addresses(address_of(inquired.server)[0])
+        is_ended = inquired.is_port_closed and is_this_host(address_of(inquired.server)[0])
         if is_ended and (failed := list(failed_units())):
             inquired.reported += failed
             inquired.list_problems()
@@ -82,8 +82,8 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
     return statuses
 
 
-def _takes_all_writes(status: ServerStatus) -> bool:
-    return status.healthy and all(one.code != "tree_full" for one in problems(status.symptoms))
+def _has_room(status: ServerStatus) -> bool:
+    return all(one.code != "tree_full" for one in problems(status.symptoms))
 
 
 def faults_of(status: ServerStatus) -> list[Reason]:

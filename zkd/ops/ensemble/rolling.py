@@ -22,7 +22,7 @@ from zkd.ops.client.words import NOT_SERVING, ask
 from zkd.ops.ensemble.member import MemberInfo, Survey, ids
 from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
-from zkd.ops.local.listeners import local_addresses
+from zkd.ops.local.listeners import is_this_host
 from zkd.ops.reasons import one_line
 from zkd.telemetry.status.reasons import LEADER_ONLY, REASON, reasons_in
 
@@ -196,6 +196,8 @@ class Rolling:
 
 
 def _change(before: MemberInfo, after: MemberInfo) -> str:
+    if not (before.version and after.version):  # a leader without clients reports none
+        return after.version or "version unknown"
     if before.status.facts.get("version") == after.status.facts.get("version"):
         return f"{after.version} (unchanged)"
     if before.version == after.version:
@@ -217,15 +219,8 @@ def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, 
 def on_this_machine(members: Iterable[MemberInfo]) -> int | None:
     """Return the ID of the only member on this machine, or None. Several members on one machine
     have services with names of their own, so the default command fits none of them."""
-    local_ids = [member.id for member in members if _is_here(member.host)]
+    local_ids = [member.id for member in members if is_this_host(member.host)]
     return local_ids[0] if len(local_ids) == 1 else None
-
-
-def _is_here(host: str) -> bool:
-    try:
-        return bool(local_addresses(host))
-    except OperatorError:
-        return False
 
 
 def failure_of(command: str, within_s: float) -> str:
@@ -335,7 +330,7 @@ class StopWatch:
 
     def _has_started_again(self) -> bool:
         now = inquire(self._before.server, self._timeout_s, self._tls)
-        self.silent = not now.serving
+        self.silent = not (now.serving or now.only_leads)
         if "uptime_ms" in now.facts:
             return bool(now.facts["uptime_ms"] < (time.monotonic() - self._began) * 1000)
         received = self._before.facts.get("packets_received", 0)

@@ -58,6 +58,14 @@ def local_addresses(host: str) -> set[bytes]:
     return {socket.inet_pton(place.family, place.host.partition("%")[0]) for place in places}
 
 
+def is_this_host(host: str) -> bool:
+    """Return whether a host is this machine; False if its name cannot be resolved."""
+    try:
+        return bool(local_addresses(host))
+    except OperatorError:
+        return False
+
+
 def process_at(port: int) -> str:
     """The process that listens on a port, as `title (pid N)`; empty if it cannot be seen."""
     listening = _listening(None, port).keys()

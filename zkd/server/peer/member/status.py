@@ -325,7 +325,7 @@ class MemberStatus:
         if core is None:
             return Reason("storage_starting", "the storage process is opening the data")
         if self._service.leads and not self._config.leader_serves:
-            return LEADER_ONLY
+            return stall if (stall := slow_disk(core)).code else LEADER_ONLY
         has_joined = self._service.begun and not self._is_read_only()
         if not has_joined:
             blocker = election_blocker(core)
