@@ -18,6 +18,8 @@
 #include <unistd.h>
 
 enum { WAITING_MAX = 1024, PAGES_MAX = 256, PAGE = 4096, NS = 1000000000, SLACK_NS = 20000 };
+/* While MANY reads wait, the server wakes only every TICK_NS, because wake-ups are its main cost. */
+enum { MANY = 4, TICK_NS = 100000 };
 
 static int fuse, image;
 static int64_t size, delay_ns;
@@ -106,6 +108,8 @@ int main(int count, char **words)
 		}
 		if (read(fuse, &request, sizeof request) > 0) {
 			handle(&request.head);
+		} else if (errno == EAGAIN && end - first >= MANY) {
+			nanosleep(&(struct timespec){ 0, TICK_NS }, NULL);
 		} else if (errno == EAGAIN) {
 			struct timespec wait = { wait_ns / NS, wait_ns % NS };
 			ppoll(&(struct pollfd){ fuse, POLLIN, 0 }, 1, first == end ? NULL : &wait, NULL);
