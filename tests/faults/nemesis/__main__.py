@@ -11,19 +11,22 @@ import sys
 import time
 from argparse import Namespace
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from tests.faults.nemesis import results, safeguards
+from tests.faults.nemesis import cold, results, safeguards
 from tests.faults.nemesis.kinds import KINDS, ON_DISKS
 from tests.faults.nemesis.plan import Plan, plan
 from tests.faults.nemesis.run import HEALS_WITHIN_S, Options, run
+from tests.faults.nemesis.substitutions import changed_sources
 from tests.harness import disks, network, preloads
 from tests.runner import CannotRun, CommandLine, positive, run_program
 
 RESULTS = "results.jsonl"
 _SHOWN = 10
 _REPEATED = ("server", "episode", "without", "heals_within", "pace")
+say = partial(print, flush=True)
 
 
 def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
@@ -32,6 +35,7 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     option("--seed", 1, "the first seed")
     option("--server", "zkd", "the kind of server", choices=("zkd", "apache"))
     option("--small", False, "members with 512 MB and a volume of 300 MB, and values up to 1 MB")
+    option("--cold", False, "members whose reads mostly miss their caches")
     option("--faults", 0, "begin further runs until this many faults are done")
     option("--episode", [], "play only these episodes", type=int)
     option("--without", [], "leave out these kinds of faults", choices=KINDS, metavar="KIND")
@@ -46,8 +50,8 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     given = command.parse_args(arguments)
     if not 10 <= given.heals_within <= 600:
         command.error("--heals-within takes 10 to 600 seconds")
-    if given.small and (given.server == "apache" or given.switch_off):
-        command.error("--small cannot be combined with --server apache or --switch-off")
+    if (given.small or given.cold) and (given.server == "apache" or given.switch_off):
+        command.error("--small and --cold cannot be combined with --server apache or --switch-off")
     if given.plan:
         print(_planned(given, given.seed))
         return True
@@ -58,16 +62,19 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     command.require(disks.missing() if given.small else None)
     if not set(given.without) >= ON_DISKS and (reason := disks.missing()):
         command.error(f"{reason}; use --without {' --without '.join(sorted(ON_DISKS))}")
-    say = partial(print, flush=True)
     verbose = say if given.verbose else lambda _: None
     options = Options(given.out, given.server, given.heals_within, given.pace, verbose)
     if given.switch_off:
         names = safeguards.SAFEGUARDS if "each" in given.switch_off else given.switch_off
-        try:
-            noticed = [safeguards.is_noticed(name, options, say) for name in names]
-        except safeguards.Outdated as error:
-            raise CannotRun(str(error)) from None
+        noticed = [safeguards.is_noticed(name, options, say) for name in names]
         return all(noticed)
+    if given.cold:
+        with changed_sources(cold.SUBSTITUTIONS) as sources:
+            return _run_seeds(command, given, replace(options, sources=sources))
+    return _run_seeds(command, given, options)
+
+
+def _run_seeds(command: CommandLine, given: Namespace, options: Options) -> bool:
     end, failed, faults = time.monotonic() + 60 * given.minutes, [], 0
     for seed in itertools.count(given.seed):
         result = run(_planned(given, seed), options)
@@ -87,7 +94,8 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
 
 
 def _planned(given: Namespace, seed: int) -> Plan:
-    whole = plan(seed).for_apache() if given.server == "apache" else plan(seed, small=given.small)
+    whole = plan(seed, small=given.small, cold=given.cold)
+    whole = whole.for_apache() if given.server == "apache" else whole
     chosen = (whole.only(given.episode) if given.episode else whole).without(given.without)
     if not chosen.episodes:
         raise CannotRun(
@@ -108,7 +116,7 @@ def _table(file: Path) -> str:
 def _again(command: CommandLine, given: Namespace, seed: int) -> str:
     """Return the command that repeats the run of one seed."""
     words = [sys.executable, "-m", "tests.faults.nemesis", "--seed", str(seed)]
-    words += ["--small"] * given.small
+    words += ["--small"] * given.small + ["--cold"] * given.cold
     for name in _REPEATED:
         if (values := getattr(given, name)) != command.get_default(name):
             for value in values if isinstance(values, list) else [values]:

@@ -99,13 +99,13 @@ class Plan:
         return "\n".join(lines)
 
 
-def plan(seed: int, *, small: bool = False) -> Plan:
+def plan(seed: int, *, small: bool = False, cold: bool = False) -> Plan:
     """The run of a seed. `small` machines run only this checkout, which has the bounds."""
     rng = random.Random(seed)
     topology = choose(rng) if seed < MODES_FROM else choose_with_modes(rng, seed)
     if small and not topology.has_modes:
         topology = replace(topology, releases=3 * ZKD, voters=3)
-    topology = replace(topology, small=small)
+    topology = replace(topology, small=small, cold=cold)
     kinds = [kind for kind in KINDS.values() if kind.needs.met_by(topology)]
     if seed < ROLLBACKS_FROM:
         kinds = [kind for kind in kinds if kind.name != "roll-back"]

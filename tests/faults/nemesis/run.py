@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.faults.chaos.checker import Violation
 from tests.faults.chaos.harness import Outcome
 from tests.faults.chaos.history import History, Note
-from tests.faults.nemesis import connections, errors, faults, verdict
+from tests.faults.nemesis import cold, connections, errors, faults, verdict
 from tests.faults.nemesis.kinds import ON_DISKS, PLANNED
 from tests.faults.nemesis.lifetimes import Promises
 from tests.faults.nemesis.load import RESIDENT_SHAPE, SHAPE, NemesisLoad, ResidentLoad
@@ -161,6 +161,8 @@ class _Run:
     async def play(self) -> None:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_THREADS))
         manager = asyncio.create_task(self.site.restart_what_exits())
+        evicted = [self.site.data(sid) for sid in self.zkd if self.plan.topology.cold]
+        evictor = asyncio.create_task(cold.keep_evicting(evicted))
         try:
             await self._begin()
             for episode in self.plan.episodes:
@@ -175,6 +177,7 @@ class _Run:
             self._violation("recovery", str(error))
         finally:
             manager.cancel()
+            evictor.cancel()
             await self.load.stop()
             self._read_logs()
 

@@ -6,42 +6,16 @@ fail in the expected way within five minutes. The same episodes must pass with t
 
 from __future__ import annotations
 
-import compileall
 import re
-import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 from tests.faults.nemesis.plan import Plan, plan
 from tests.faults.nemesis.run import Options, run
-from tests.harness.servers import ROOT, folder_for
+from tests.faults.nemesis.substitutions import Substitution, changed_sources
 
 NOTICED_WITHIN_S = 300.0
-
-
-class Outdated(Exception):
-    """A substitution does not match the sources any longer."""
-
-
-@dataclass(frozen=True, slots=True)
-class Substitution:
-    """`old` must occur exactly once in the file `path`."""
-
-    path: str
-    old: str
-    new: str
-
-    def applied(self, root: Path) -> str:
-        """The changed text of the file below `root`. Raises Outdated."""
-        text = (root / self.path).read_text()
-        if (count := text.count(self.old)) != 1:
-            raise Outdated(
-                f"{self.path} has {self.old!r} {count} times, not once; "
-                "adapt SAFEGUARDS in tests/faults/nemesis/safeguards.py"
-            )
-        return text.replace(self.old, self.new)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,19 +95,10 @@ SAFEGUARDS = {
 }
 
 
-def switch_off(safeguard: Safeguard, target: Path) -> None:
-    """Copy the package zkd to `target` without the safeguard, and without compiled modules."""
-    shutil.copytree(ROOT / "zkd", target / "zkd", ignore=shutil.ignore_patterns("*.so", "*.pyc"))
-    for substitution in safeguard.substitutions:
-        (target / substitution.path).write_text(substitution.applied(target))
-    compileall.compile_dir(target, quiet=1)
-
-
 def is_noticed(name: str, options: Options, say: Callable[[str], object]) -> bool:
     """Whether the episodes fail without the safeguard, and pass with it. Raises Outdated."""
     safeguard = SAFEGUARDS[name]
-    with folder_for("sources") as sources:
-        switch_off(safeguard, sources)
+    with changed_sources(safeguard.substitutions) as sources:
         without = replace(options, sources=sources, out=options.out / f"without-{name}")
         began, found = time.monotonic(), ""
         while not found and time.monotonic() - began < NOTICED_WITHIN_S:

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.compatibility.contract.record import RELEASES
+from tests.faults.nemesis import cold
 from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Topology
 from tests.harness import preloads, process_tree
 from tests.harness.apache import Reference
@@ -209,6 +210,7 @@ class Site(AsyncEnsemble):
         lines = self.settings | self.membership() | {"dataDir": str(self.data(sid))}
         if self.runs_zkd(sid):
             lines["frontends"] = str(self.topology.frontends)
+            lines |= cold.SETTINGS if self.topology.cold else {}
             lines["log.config"] = str(self.folder / "log.yaml")
             return Server(lines, folder=folder, address=address, prefix=prefix)
         if self.tls:

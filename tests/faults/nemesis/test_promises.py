@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 
 from tests.faults.chaos.history import History, Kind, Loss, Mark, Note, Op, State
-from tests.faults.nemesis import connections, records, verdict
+from tests.faults.nemesis import cold, connections, records, verdict
 from tests.faults.nemesis.lifetimes import Promises
 from tests.faults.nemesis.plan import Fault
-from tests.faults.nemesis.safeguards import SAFEGUARDS, Outdated, Substitution
+from tests.faults.nemesis.safeguards import SAFEGUARDS
+from tests.faults.nemesis.substitutions import Outdated, Substitution
 from tests.faults.nemesis.topology import Layout, Modes, Topology
 from tests.harness.servers import ROOT
 from tests.harness.wire import SESSION_EXPIRED
@@ -140,6 +141,11 @@ def test_each_safeguard_can_be_switched_off(name: str) -> None:
     safeguard = SAFEGUARDS[name]
     assert len(safeguard.plan.episodes) == len(safeguard.episodes)
     for substitution in safeguard.substitutions:
+        compile(substitution.applied(ROOT), substitution.path, "exec")
+
+
+def test_the_caches_can_be_shrunk() -> None:
+    for substitution in cold.SUBSTITUTIONS:
         compile(substitution.applied(ROOT), substitution.path, "exec")
 
 

@@ -63,6 +63,8 @@ class Topology:
     modes: Modes = Modes()
     small: bool = False
     """The members have little memory and small volumes, and get large values."""
+    cold: bool = False
+    """Most reads of this checkout's members miss the caches."""
 
     @property
     def size(self) -> int:
@@ -95,6 +97,7 @@ class Topology:
             "logins": self.logins,
             "clocks": self.clocks,
             "small machines": self.small,
+            "cold caches": self.cold,
         }
         return ", ".join([members, *(name for name, there in features.items() if there)])
 
