@@ -6,6 +6,7 @@ small part of it, so what differs is the size of the rest. The servers are measu
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -20,6 +21,7 @@ from tests.performance.bench.compare import Contender, Row, compare, rate
 from tests.performance.bench.generator import Case, Timing
 from tests.performance.bench.rounds import cpu_s
 from tests.runner import markdown
+from zkd.base import budget
 from zkd.storage.treefile.generation import NodeRow
 
 SIZE = 100
@@ -31,7 +33,8 @@ HOT = 10_000
 SLOWER = 0.9
 """Least ratio of the rate with a larger tree to the rate with the smallest."""
 START_S = 1.0
-CACHE_BYTES = 256 << 20
+SETTINGS = {"frontends": "1", "memory.budget": f"{budget.SMALL_BUDGET >> 20}MB"}
+CACHE_BYTES = budget.CACHES.of(budget.SMALL_BUDGET)
 BESIDE_CACHE_BYTES = 150 << 20
 """What the processes of a server take beside `cache.bytes`, whatever the tree."""
 STARTS = 3
@@ -63,6 +66,10 @@ def value(key: int) -> bytes:
     """The first value of a key: its number, the number 0 of the write, a part of the pattern."""
     at = key * 2654435761 & (PATTERN_SHIFTS - 1)
     return key.to_bytes(8, "big") + bytes(8) + PATTERN[at : at + SIZE - 16]
+
+
+def key_path(key: int) -> str:
+    return f"/zkbench/keys/{key // PER_GROUP:05}/{key % PER_GROUP:03}"
 
 
 def znodes(keys: int) -> Iterator[NodeRow]:
@@ -105,17 +112,18 @@ def started(server: servers.Contestant) -> float:
         except ConnectionError:
             assert server.running, server.tail()
             time.sleep(0.002)  # between two tries
-    err, _ = client.call(wire.GET_DATA, wire.watched("/zkbench/keys/00000/000"))
+    err, _ = client.call(wire.GET_DATA, wire.watched(key_path(0)))
     took_s = time.monotonic() - began
     assert err == 0, err
     client.close()
     return took_s
 
 
-def rest(server: Contender) -> None:
+def rest(server: Contender, within_s: float = math.inf) -> None:
     """Wait until a server is idle: after its first start, it scans the tree for high counters."""
-    used_s, before_s = cpu_s(server), -BUSY_SHARE
-    while used_s - before_s >= BUSY_SHARE:
+    busy_s, end = BUSY_SHARE * len(server.pids.split(",")), time.monotonic() + within_s
+    used_s, before_s = cpu_s(server), -busy_s
+    while used_s - before_s >= busy_s and time.monotonic() < end:
         time.sleep(1.0)
         used_s, before_s = cpu_s(server), used_s
 
@@ -124,7 +132,7 @@ def rest(server: Contender) -> None:
 def _running(keys: int) -> Iterator[tuple[Contender, float]]:
     """A server with a tree of this size, and its start time."""
     with folder_for("growth") as folder:
-        server = servers.Contestant(folder, {"frontends": "1"}, servers.zkd_command())
+        server = servers.Contestant(folder, SETTINGS, servers.zkd_command())
         fill(folder / "data", znodes(keys))
         times = [started(server)]
         try:

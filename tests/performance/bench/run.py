@@ -26,8 +26,9 @@ from tests.performance.bench.generator import (
     build,
     parse_case,
 )
+from tests.performance.bench.large import scenario
 from tests.performance.bench.targets import BASE, ZKD, Section
-from tests.runner import CommandLine, markdown, positive, progress, run_program, write_report
+from tests.runner import CommandLine, positive, progress, run_program, write_report
 
 FLUSH_S = 2.1
 """zkd begins a cheap flush within this time after a write. A costly one falls in a later round."""
@@ -77,23 +78,6 @@ def _measure(
         yield
 
 
-def _memory(both: Sequence[Contender], keys: int) -> tuple[str, int]:
-    """Fill each server with `keys` znodes, read and write them, and measure its memory."""
-    results = {}
-    for server in both:
-        server.run(Case("populate", 8, 4, keys=keys), Timing())
-        server.run(Case("get", 8, 100, keys=keys), Timing(3, 0.5))
-        results[server.name] = server.run(Case("set", 8, 100, keys=keys), Timing(3, 0.5))
-    kilobytes = {name: (run.server_rss_kb, run.server_pss_kb) for name, run in results.items()}
-    rows = [
-        [name, *(f"{kb / 1024:.0f}" for kb in pair)]
-        + [f"{kb / base_kb:.2f}" for kb, base_kb in zip(pair, kilobytes[BASE], strict=True)]
-        for name, pair in kilobytes.items()
-    ]
-    head = ["server", "RSS, sum of its processes, MiB", "PSS MiB", "RSS ratio", "PSS ratio"]
-    return markdown(head, rows), sum(result.bad for result in results.values())
-
-
 def _other_table(options: Namespace) -> tuple[str, str, int] | None:
     """Measure the table that an option asks for instead of the comparison, if any does.
 
@@ -101,9 +85,6 @@ def _other_table(options: Namespace) -> tuple[str, str, int] | None:
     """
     if options.floor:
         return "floor", floor.report(), 0
-    if options.memory_keys:
-        with _both(options.frontends, options.members[0], tls=options.tls) as both:
-            return "memory", *_memory(both, options.memory_keys)
     if options.disturbance:
         return "disturbance", disturbance.report([options.frontends]), 0
     if options.growth:
@@ -156,7 +137,8 @@ def main(command: CommandLine) -> bool:
     open_loop = measuring.OPEN_TIMING
     option("--open-seconds", open_loop.seconds, "measured, in an open loop's round", type=positive)
     option("--floor", False, "instead: the cost of syncs, commits and wake-ups")
-    option("--memory-keys", None, "instead: the memory with this many znodes", type=int)
+    option("--large", None, "instead: three members with this many znodes", type=int, metavar="N")
+    option("--large-seconds", scenario.SECONDS, "of the gets of --large", type=positive)
     option("--disturbance", False, "instead: zkd's sets beside a flush, a snapshot, a listing")
     option("--growth", None, "instead: zkd with trees of these sizes", type=sizes, metavar="N,...")
     option("--bulk", None, "instead: create and delete this many znodes by multis", type=int)
@@ -166,11 +148,17 @@ def main(command: CommandLine) -> bool:
     options.members = options.members or [1, 3]
     if min(options.frontends, *options.members) < 1:
         command.error("--members and --frontends must be at least 1")
+    if options.large is not None and options.large < scenario.SMALL_KEYS:
+        command.error(f"--large must be at least {scenario.SMALL_KEYS}")
     build()
+    heading = f"{_machine()}. {time.strftime('%Y-%m-%d')}."
+    if options.large:
+        file = options.out / "large.md"
+        print(report := scenario.measure(options.large, options.large_seconds, file, heading))
+        return not report.has_failures
     if (other := _other_table(options)) is None:
         return _compare(options)
     name, table, bad = other
-    heading = f"{_machine()}. {time.strftime('%Y-%m-%d')}."
     write_report(options.out / f"{name}.md", f"{heading}\n\n{table}\n")
     return not bad
 

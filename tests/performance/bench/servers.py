@@ -31,14 +31,14 @@ LINES = {
 }
 
 
-def apache_command() -> list[str]:
+def apache_command(heap_mib: int = 1000) -> list[str]:
     """The start of Apache ZooKeeper, but for the configuration file; BenchError without one."""
     try:
         classpath = apache.chosen_classpath()
     except (BuildFailed, OSError) as error:
         raise BenchError(f"no jars of Apache ZooKeeper: {error}") from None
     return [
-        "java", "-Xmx1000m", *os.environ.get("APACHE_ZK_JVMFLAGS", "").split(),
+        "java", f"-Xmx{heap_mib}m", *os.environ.get("APACHE_ZK_JVMFLAGS", "").split(),
         "-Dzookeeper.admin.enableServer=false", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
         "-cp", classpath, apache.MAIN_CLASS,
     ]  # fmt: skip
@@ -85,7 +85,7 @@ def ensemble(
     """Run a server per command, members of one ensemble if there are several, until the context
     ends; nothing is left behind. Clients may connect to any of them. `tls`: the settings of its
     stores; then clients use TLS."""
-    common = (_members(len(commands)) if len(commands) > 1 else {}) | dict(settings or {})
+    common = (member_lines(len(commands)) if len(commands) > 1 else {}) | dict(settings or {})
     common |= tls or {}
     servers: list[Contestant] = []
     with folder_for("bench") as folder, ExitStack() as stack:
@@ -122,7 +122,7 @@ def tls_stores() -> Iterator[dict[str, str]]:
         }
 
 
-def _members(count: int) -> dict[str, str]:
+def member_lines(count: int) -> dict[str, str]:
     """The lines that make `count` servers an ensemble."""
     lines = {"initLimit": "20", "syncLimit": "10"}
     for sid in range(1, count + 1):

@@ -1889,7 +1889,7 @@ static void parse(int argc, char **argv)
 		}
 	}
 	if (optind != argc || opt.conns < 1 || opt.depth < 1 || opt.size < 0 || opt.size > 1000000 ||
-			opt.keys <= MULTI_SETS || opt.keys > 99999 * PER_GROUP || opt.batch < 1 ||
+			opt.keys <= MULTI_SETS || opt.keys > 100000 * PER_GROUP || opt.batch < 1 ||
 			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 || opt.quiet < 0 ||
 			opt.read_rate < 0 || opt.write_rate < 0 || !paced_rate() || strlen(opt.root) > 256) {
 		fputs(USAGE, stderr);
