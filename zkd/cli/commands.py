@@ -103,6 +103,12 @@ PLUMBING = frozenset({"reload", "history callers"})
 _WITH_SUBCOMMANDS = (
     "config", "container", "doctor", "ensemble", "leader", "log", "subtree", "tls", "users",
 )  # fmt: skip
+_SHARE_THE_TERMINAL = frozenset({
+    "container", "ensemble", "install-service", "migrate", "requests", "serve", "shell", "top",
+    "--follow", "-f",
+})  # fmt: skip
+"""The commands and options that wait for events or input, or run other programs. Their first output
+ends the sign of life."""
 
 _ADVICE = {
     "start run": "To start a server, run `zkd serve CONFIG` or `systemctl start zkd`.",
@@ -263,8 +269,11 @@ def run(arguments: Sequence[str]) -> int:
     as_json = terminal.wants_json(arguments)
     is_quiet = as_json or ("-" in arguments and sys.stdin.isatty())
     shows_life = name.partition(" ")[0] in TABLE and not is_quiet
+    resumes = _SHARE_THE_TERMINAL.isdisjoint(
+        [*arguments[:1], *(word for word in arguments if word[:1] == "-")]
+    )
     try:
-        with streams.sign_of_life(name) if shows_life else nullcontext():
+        with streams.sign_of_life(name, resumes=resumes) if shows_life else nullcontext():
             _invoke(arguments)
     except KeyboardInterrupt as interrupt:
         interrupt.add_note(interruption.state_after(name, arguments))

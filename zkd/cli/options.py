@@ -21,6 +21,7 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.cli import streams
 from zkd.config import kinds
 from zkd.ops.client.access import PASSWORD
 from zkd.ops.client.profile import VARIABLE, named_profile
@@ -64,6 +65,7 @@ def confirm(question: str, mend: str) -> None:
         what = "nothing was changed: confirmation is required"
         raise OperatorError(what, "", mend, code="confirmation_required")
     click.confirm(question, abort=True, err=True)
+    streams.note_answer()
 
 
 # -- types -----------------------------------------------------------------------------------------

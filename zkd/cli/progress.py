@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 from rich.console import Console
 from rich.markup import escape
-from rich.progress import Progress, TaskID
+from rich.progress import Progress, TaskID, TextColumn
 
 from zkd.base.escape import printable
 
@@ -22,7 +22,8 @@ def bar(quiet: bool, *, keeps_finished: bool = True) -> Iterator[Callable[[str, 
     """
     console = Console(stderr=True)
     is_shown = console.is_terminal and not quiet
-    shown = Progress(console=console, transient=True, redirect_stdout=sys.stdout.isatty())
+    columns = *Progress.get_default_columns(), TextColumn("{task.completed:,}")
+    shown = Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
     tasks: dict[str, TaskID] = {}
     last: tuple[str, int, int] | None = None
 
@@ -30,12 +31,14 @@ def bar(quiet: bool, *, keeps_finished: bool = True) -> Iterator[Callable[[str, 
         nonlocal last
         last = (what, done, total) if keeps_finished or done != total else None
         if is_shown:
+            if not tasks:  # until now, the terminal has had the sign of life
+                stack.enter_context(shown)
             if what not in tasks:
                 tasks[what] = shown.add_task(escape(printable(what)), total=None)
             shown.update(tasks[what], completed=done, total=total or None, visible=bool(last))
 
     try:
-        with shown if is_shown else contextlib.nullcontext():
+        with contextlib.ExitStack() as stack:
             yield tell
     except KeyboardInterrupt as interrupt:
         if last is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import codecs
 import io
+import math
 import os
 import stat
 import sys
@@ -22,6 +23,8 @@ SILENCE_S: Final = 2.0
 """How long a command works without output before a terminal shows that it is running."""
 _ESCAPES: Final = "zkd.escapes"
 _ERASE_LINE: Final = b"\r\x1b[K"
+_LINE_ENDS: Final = (b"\n", b"\x1b[2K")
+"""The endings of output that leave an empty line. A progress bar ends with the second."""
 
 
 class OutputLost(BaseException):
@@ -34,31 +37,47 @@ class OutputLost(BaseException):
 
 
 class _SignOfLife:
-    """A line on standard error that counts the seconds until the command shows something else."""
+    """A line on standard error that counts the seconds while the command shows nothing else."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._ended = threading.Event()
         self._is_drawn = False
+        self._due = 0.0
+        self.resumes = False
+        """Whether the line returns in a silence that follows some output."""
 
     def count(self, name: str) -> None:
-        """Draw the line every second, until `end`."""
+        """Draw the line in every second of a silence, until `end`."""
         began, pause_s = time.monotonic(), SILENCE_S
         while not self._ended.wait(pause_s):
             pause_s = 1.0
             with self._lock, suppress(OSError):
-                if not self._ended.is_set() and _may_draw():
+                if not self._ended.is_set() and time.monotonic() >= self._due and _may_draw():
                     self._is_drawn = True
                     line = f"zkd {name}: running for {time.monotonic() - began:.0f} s"
                     os.write(2, _ERASE_LINE + line.encode())
+
+    def give_way(self, output: bytes) -> None:
+        """Erase the line before output to the terminal. It never replaces an unfinished line, such
+        as a question."""
+        if not self.resumes:
+            self.end()
+            return
+        self._due = time.monotonic() + SILENCE_S if output.endswith(_LINE_ENDS) else math.inf
+        self._erase()
 
     def end(self) -> None:
         """Erase the line for good."""
         if not self._ended.is_set():
             self._ended.set()
-            with self._lock, suppress(OSError):
-                if self._is_drawn:
-                    os.write(2, _ERASE_LINE)
+            self._erase()
+
+    def _erase(self) -> None:
+        with self._lock, suppress(OSError):
+            if self._is_drawn:
+                self._is_drawn = False
+                os.write(2, _ERASE_LINE)
 
 
 def _may_draw() -> bool:
@@ -77,10 +96,13 @@ class _Output(io.BufferedWriter):
     def __init__(self, descriptor: int) -> None:
         super().__init__(io.FileIO(descriptor, "w", closefd=False))
         self._is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
+        self._is_terminal = os.isatty(descriptor)
         self._unreported: OSError | None = None
 
     def write(self, data: Any) -> int:
-        if data and not self._is_file:  # the reader of a pipe may write to the terminal
+        if data and self._is_terminal:
+            _SIGN.give_way(bytes(data))
+        elif data and not self._is_file:  # the reader of a pipe may write to the terminal
             _SIGN.end()
         try:
             size = super().write(data)
@@ -178,9 +200,16 @@ def _escaped(error: UnicodeError) -> tuple[str | bytes, int]:
     return "".join(f"\\u{unit}" for unit in units), error.start + 1
 
 
+def note_answer() -> None:
+    """Let the sign of life return, because the user's answer has ended the line of a question."""
+    _SIGN.give_way(b"\n")
+
+
 @contextmanager
-def sign_of_life(name: str) -> Iterator[None]:
-    """Show on a terminal that the command `name` is running, until it has other output."""
+def sign_of_life(name: str, *, resumes: bool) -> Iterator[None]:
+    """Show on a terminal that the command `name` is running, until it has other output. With
+    `resumes`, every later silence is filled too."""
+    _SIGN.resumes = resumes
     is_guarded = isinstance(getattr(sys.stderr, "buffer", None), _Output)
     if is_guarded and sys.stderr.isatty() and os.environ.get("TERM") != "dumb":
         threading.Thread(target=_SIGN.count, args=(name,), daemon=True).start()
