@@ -15,7 +15,7 @@ from zkd.cli.progress import bar
 from zkd.cli.tables import show
 from zkd.ops.client.access import connected, longest_request
 from zkd.ops.client.requests import REQUEST_MAX
-from zkd.ops.client.subtree import exporting, importing
+from zkd.ops.client.subtree import exporting, importing, scanning
 from zkd.ops.client.subtree.counters import STEPS_MAX
 from zkd.ops.client.subtree.exporting import names_files, stored_subtree, znode_of
 from zkd.ops.client.subtree.usage import Usages
@@ -253,17 +253,23 @@ def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) 
     Listing is the largest getChildren response in the subtree, as a percentage of jute.maxbuffer. A
     client cannot read a response that exceeds its own jute.maxbuffer.
 
-    The command reads all data in the subtree. If SERVER is a snapshot or a data directory, no
-    running server is needed, and Listing refers to the default jute.maxbuffer.
+    On a zkd server's host, as root or as the server's user, the command scans the server's files,
+    and ACLs still apply. Elsewhere it requests all data in the subtree, which takes much longer.
+
+    If SERVER is a snapshot or a data directory, no running server is needed, and Listing refers to
+    the default jute.maxbuffer.
     """
     usages = Usages(path, depth)
     if (stored := _files_to_read(target, files)) is None:
         with connected(target) as client, bar(as_json) as progress:
-            limit, refused = longest_request(target), usages.count_served(client, progress)
+            limit = longest_request(target)
+            refused = scanning.count_for(usages, client, target.hosts, progress)
     else:
-        limit, refused = REQUEST_MAX, []
-        with stored_subtree(stored, path, terminal.tell) as (_, nodes), bar(as_json) as progress:
-            usages.count_stored(nodes, progress)
+        with bar(as_json) as progress:
+            limit, refused = (
+                REQUEST_MAX,
+                scanning.count_files(usages, stored, terminal.tell, progress),
+            )
     rows = usages.sorted()
     if as_json:
         options.print_json({"path": path, "jute_maxbuffer": limit, "rows": rows})
@@ -286,7 +292,8 @@ def _tell_refused(refused: list[str]) -> None:
     """Name the znodes that were left out, and end with status 1 if there are any."""
     if refused:
         click.echo(
-            f"omitted, because this session has no read permission: {some_of(refused)}", err=True
+            f"omitted, because this session has no read permission: {some_of(sorted(refused))}",
+            err=True,
         )
         raise SystemExit(1)
 

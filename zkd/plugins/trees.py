@@ -71,28 +71,28 @@ class TreeSource(SnapshotSource):
     """
 
     def __init__(self, reader: TreeReader) -> None:
-        self._reader = reader
+        self.reader = reader
         self.zxid = reader.zxid
         self.digest = reader.digest or None
         self.ensemble = str(read_meta(reader.db).get(META_KEY, ""))
 
     @property
     def path(self) -> Path:
-        return self._reader.path
+        return self.reader.path
 
     def sessions(self) -> Mapping[int, int]:
-        return self._reader.sessions()
+        return self.reader.sessions()
 
     def nodes(self) -> Iterator[SnapshotNode]:
-        for path, data, stat, acl in self._reader.nodes():
+        for path, data, stat, acl in self.reader.nodes():
             yield SnapshotNode(path, data, stat, acl)
 
     def acls(self) -> set[bytes | None]:
-        return {None, *self._reader.acl_lists()}
+        return {None, *self.reader.acl_lists()}
 
     def close(self) -> None:
         """End the read transaction."""
-        self._reader.close()
+        self.reader.close()
 
 
 class CurrentTree(SnapshotSource):

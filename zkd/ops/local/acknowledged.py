@@ -4,23 +4,42 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
+
+import apsw
 
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.local.processes import committed_of
+from zkd.ops.local.processes import committed_of, refresh_tree_file
 from zkd.ops.local.replaying import passing_damage
 from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current, require_data
+from zkd.storage.database import leaving_no_trace
+from zkd.storage.errors import LOG_DAMAGE
+from zkd.storage.files import find_log
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
-from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
 
 LAG_S: Final = 2.0
 """How long a member may take to log what the other members have committed without it."""
 LOOK_S: Final = 0.05
 COUNTER: Final = 0xFFFFFFFF
 """The bits of a zxid below its epoch; they are 0 where an epoch begins, without a transaction."""
+FAR_BEHIND_BYTES: Final = 1 << 20
+
+
+def flush_if_far_behind(config: Config) -> None:
+    """Have a running server flush its tree file if that is quicker than a replay of the log."""
+    with suppress(apsw.Error, *LOG_DAMAGE), leaving_no_trace():  # the replay reports damage
+        with (
+            closing(open_tree(config.data_dir, config.data_log_dir, cache_bytes=0)) as tree,
+            closing(LogReader(find_log(config.data_log_dir))) as log,
+        ):
+            span = tree.zxid, log.last()
+            size = count_between(*span) * log.row_bytes(*span) if span[0] < span[1] else 0
+        if size > FAR_BEHIND_BYTES:
+            refresh_tree_file(config, age_s=0.0)
 
 
 def current_tree(config: Config, upto: int) -> CurrentTree:

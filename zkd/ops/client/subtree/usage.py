@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import accumulate, groupby
+from itertools import accumulate
 
 from zkd.ops.client.session import Client
 from zkd.ops.client.subtree.lines import joined
-from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree, total_of
-from zkd.plugins.api import SnapshotNode
+from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree
 
 LISTING_BYTES = 16 + 4 + 68
 """The answer to getChildren2 without names: a header, their number and the stat."""
@@ -33,34 +32,21 @@ class Usages:
     def __init__(self, top: str, depth: int) -> None:
         self.depth = depth
         self.rows: dict[str, Usage] = {}
-        self._top = top
+        self.top = top
 
-    def count_served(self, client: Client, progress: Progress) -> list[str]:
+    def count_served(self, client: Client, total: int, progress: Progress) -> list[str]:
         """Count the subtree on a server. Return the paths that an ACL hides. Raises ZkError."""
         refused: list[str] = []
-        total = client.get(self._top)[1].numChildren and total_of(client, self._top)
-        znodes = subtree(client, self._top, refused, acl=False, listed=self.listed)
+        znodes = subtree(client, self.top, refused, acl=False, listed=self.listed)
         for done, znode in enumerate(znodes, 1):
             self.add(znode.path, len(znode.data or b""))
             if not done % TOLD_EVERY:
                 progress("znodes", done, total)
         return refused
 
-    def count_stored(self, nodes: Iterable[SnapshotNode], progress: Progress) -> None:
-        """Count the znodes of `stored_subtree`."""
-
-        def children() -> Iterator[tuple[str, str]]:
-            """Count each znode, and yield the parent and the name of each below the top."""
-            for done, node in enumerate(nodes, 1):
-                self.add(node.path, len(node.data or b""))
-                if not done % TOLD_EVERY:
-                    progress("znodes", done, 0)
-                if node.path != self._top:
-                    parent, _, name = node.path.rpartition("/")
-                    yield parent or "/", name
-
-        for parent, siblings in groupby(children(), key=lambda child: child[0]):
-            self.listed(parent, (name for _, name in siblings))
+    def shows_children(self, path: str) -> bool:
+        """Whether the children of a znode other than the root have rows of their own."""
+        return path.count("/") - self.top.rstrip("/").count("/") < self.depth
 
     def add(self, path: str, size: int) -> None:
         """Count a znode that has `size` bytes of data."""
@@ -70,14 +56,20 @@ class Usages:
 
     def listed(self, path: str, names: Iterable[str]) -> None:
         """Note how long the answer is that lists these children."""
-        size = LISTING_BYTES + sum(NAME_BYTES + len(name.encode()) for name in names)
+        self.add_children(path, sum(NAME_BYTES + len(name.encode()) for name in names), 0, 0)
+
+    def add_children(self, path: str, names: int, znodes: int, size: int) -> None:
+        """Note that the names of a znode's children take `names` bytes in an answer, and count
+        `znodes` children without rows of their own, which have `size` bytes of data."""
         for row in self._rows_of(path):
-            row.listing = max(row.listing, size)
+            row.listing = max(row.listing, LISTING_BYTES + names)
+            row.znodes += znodes
+            row.bytes += size
 
     def _rows_of(self, path: str) -> Iterator[Usage]:
         """Yield the rows that count a path: the top, and its ancestors and itself to the depth."""
-        names = path[len(self._top) :].lstrip("/").split("/", self.depth)[: self.depth]
-        for place in accumulate(filter(None, names), joined, initial=self._top):
+        names = path[len(self.top) :].lstrip("/").split("/", self.depth)[: self.depth]
+        for place in accumulate(filter(None, names), joined, initial=self.top):
             if place not in self.rows:
                 self.rows[place] = Usage(place)
             yield self.rows[place]

@@ -21,6 +21,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.gate import Requester
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import split
+from zkd.storage.treefile.siblings import SiblingScan
 from zkd.tree.acl import NO_PATH
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.stat import data_length, num_children
@@ -96,19 +97,28 @@ def size_of(
     none: frozenset[bytes] = frozenset()
     count, by_acls, is_complete = 0, Counter({none: data_length(stat)}), True
     protected: dict[str, frozenset[bytes]] = {}
-    for rows in slices(reader, path, ", coalesce(length(data), 0), acl"):
-        count += len(rows)
-        for parent, name, size, acl in rows:  # a parent comes before its children
-            every = protected.get(parent, none)
-            is_new = acl is not None and acl not in every
-            if is_new and not (caller and caller.may_read(acl, path=f"{parent}/{name}")):
-                every |= {acl}
-            if every:
-                protected[f"{parent}/{name}"] = every
-            by_acls[every] += size
-        if len(rows) == SLICE_ROWS and time.monotonic() > deadline:
+
+    def closes(acl: bytes, place: str) -> bool:
+        return not (caller and caller.may_read(acl, path=place))
+
+    scan = SiblingScan(reader, path, {})
+    for some in scan:  # a parent comes before its children
+        if count >= SLICE_ROWS and time.monotonic() > deadline:
             is_complete = False
             break
+        count += some.znodes
+        above = protected.get(some.parent) or protected.get(split(some.parent)[0], none)
+        if above:
+            protected[some.parent] = above
+        acl = some.acl
+        if some.has_one_acl and (acl is None or acl in above or not closes(acl, NO_PATH)):
+            by_acls[above] += some.data_bytes
+            continue
+        for child, size, acl in scan.members(some):
+            every = above
+            if acl is not None and acl not in above and closes(acl, child):
+                protected[child] = every = above | {acl}
+            by_acls[every] += size
     return Size(max(count, num_children(stat)) + 1, by_acls, is_complete)
 
 
