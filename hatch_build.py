@@ -49,6 +49,7 @@ zkd/base/bus/shared.py
 zkd/base/bus/sockets.py
 zkd/base/bus/txns.py
 zkd/base/jute/codec.py
+zkd/base/jute/path_filter.py
 zkd/base/jute/protocol.py
 zkd/base/jute/quorum.py
 zkd/base/jute/txn.py

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
+from contextlib import closing
 from typing import Any, Final
 
 import click
@@ -27,6 +28,8 @@ _LINE: Final = "{:<24}  {:<11}  {:<7}  {:>7}  {:>7}  {:<17}  {:<21}  {:<16}  {}"
 _TITLES: Final = ("Time", "Zxid", "Op", "Version", "Bytes", "Session", "Client", "Identity", "Path")
 _TABLE_COLUMNS: Final = 140
 """A narrower terminal gets each change in several lines."""
+_ALIGNED_CHARACTERS: Final = 100_000
+"""This much output is held back, so that its columns get the same widths."""
 _NOT_IN_BACKUP: Final = Reason("not_recorded", "The client is not recorded in this backup.")
 
 
@@ -98,18 +101,16 @@ def history(
             entries = with_callers(entries, config, command, terminal.tell)
         count = 0
         unknown: Counter[str] = Counter()
-        table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
-        for change in entries:
-            if not count and not as_json:
-                table.print_titles()
-            count += 1
-            if change.caller is None and not change.by_server:
-                change.author_unknown = change.author_unknown or _NOT_IN_BACKUP
-                unknown[change.author_unknown.text] += 1
-            if as_json:
-                options.print_json(as_object(change, with_data), flush=False)
-            else:
-                _print(table, change, with_data)
+        with closing(_Table(with_data)) as table:
+            for change in entries:
+                count += 1
+                if change.caller is None and not change.by_server:
+                    change.author_unknown = change.author_unknown or _NOT_IN_BACKUP
+                    unknown[change.author_unknown.text] += 1
+                if as_json:
+                    options.print_json(as_object(change, with_data), flush=False)
+                else:
+                    table.add(change)
         remarks = _limits(source.spans(), since or Moment(), found_any=count > 0)
     for why, number in unknown.items():
         remarks.append(f"the client of {number} change{'s' * (number > 1)} is unknown. {why}")
@@ -160,7 +161,37 @@ def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
     return {**shown, **data_fields(change.data)} if has_data else shown
 
 
-def _print(table: RowPrinter, change: HistoryEntry, with_data: bool) -> None:
+class _Table:
+    """Prints changes in batches, with columns as wide as the longest value so far."""
+
+    def __init__(self, with_data: bool) -> None:
+        self._printer = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
+        self._with_data = with_data
+        self._rows: list[tuple[Sequence[str], str]] = []
+        self._size = 0
+        self._has_titles = False
+
+    def add(self, change: HistoryEntry) -> None:
+        has_data = self._with_data and change.size is not None
+        cells, data = _cells(change), f"    {data_text(change.data)}\n" if has_data else ""
+        self._rows.append((cells, data))
+        self._size += sum(map(len, cells)) + len(data)
+        if self._size > _ALIGNED_CHARACTERS:
+            self.close()
+
+    def close(self) -> None:
+        """Print the rows that are held back."""
+        rows, self._rows, self._size = self._rows, [], 0
+        self._printer.widen([cells for cells, _ in rows])
+        if rows and not self._has_titles:
+            self._has_titles = True
+            self._printer.print_titles()
+        for cells, data in rows:
+            self._printer.print_row(*cells)
+            print(data, end="")
+
+
+def _cells(change: HistoryEntry) -> Sequence[str]:
     if change.caller is not None:
         who = printable(change.caller.address) or "-", printable(change.caller.identity) or "-"
     else:
@@ -169,9 +200,7 @@ def _print(table: RowPrinter, change: HistoryEntry, with_data: bool) -> None:
     session = hex(change.session) if change.session else "-"
     path = printable(change.path) + (f"  ({change.cause})" if change.cause else "")
     head = time_text(change.time_ms), hex(change.zxid), change.op
-    table.print_row(*head, *map(str, numbers), session, *who, path)
-    if with_data and change.size is not None:
-        print(f"    {data_text(change.data)}")
+    return *head, *map(str, numbers), session, *who, path
 
 
 def _limits(spans: Sequence[ZxidSpan], since: Moment, *, found_any: bool) -> list[str]:

@@ -7,6 +7,7 @@ the functions that use it import it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from rich.text import Text
 
 _ANY_WIDTH = 100_000
+_WIDEST = 120
+"""The limit of a widened column, so that one huge value does not pad all rows."""
 
 
 def plain(value: object, style: str = "") -> Text:
@@ -83,6 +86,15 @@ class RowPrinter:
     def __init__(self, line: str, titles: Sequence[str], columns: int) -> None:
         self._line, self._titles, self._columns = line, titles, columns
         self._room = terminal.columns()
+
+    def widen(self, rows: Sequence[Sequence[str]]) -> None:
+        """Widen the columns so that these rows fit."""
+        needed = (
+            min(_WIDEST, max(map(len, column))) for column in zip(self._titles, *rows, strict=True)
+        )
+        before = len(self._line.format(*self._titles))
+        self._line = re.sub(r"\d+", lambda size: str(max(int(size[0]), next(needed))), self._line)
+        self._columns += len(self._line.format(*self._titles)) - before
 
     def print_titles(self) -> None:
         """Print the line of titles, unless the titles stand beside the values."""

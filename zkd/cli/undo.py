@@ -78,7 +78,12 @@ def undo(
         raise click.UsageError("--only-missing and --timeline require --at or --before")
     _check_server(path, target)
     request = Request(
-        target.files, path, only_missing, other_ensemble=False, delete_ephemerals=False
+        target.files,
+        path,
+        only_missing,
+        other_ensemble=False,
+        delete_ephemerals=False,
+        is_undo=True,
     )
     with ExitStack() as stack:
         if moment is None:

@@ -12,6 +12,7 @@ import os
 import pty
 import re
 import select
+import shlex
 import signal
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from tests.harness.errors import codes_in
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
+from zkd.cli import streams
 from zkd.testing import Server
 
 PRICE = "5 € é \U0001f4b6"
@@ -135,6 +137,46 @@ def test_silent_work_shows_on_a_terminal_until_ctrl_c(config: Path) -> None:
     status, shown = shown_by("sql", config, ENDLESS, ctrl_c_at=b"zkd sql: running for")
     assert status == 130, shown
     assert shown.rpartition(b"\r\x1b[K")[2].strip(b"^C\r\n").startswith(b"zkd: interrupted")
+
+
+def test_the_sign_of_life_returns_after_a_line_but_not_after_a_question(
+    monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    sign, outputs, drawn = streams._SignOfLife(), [b"line\n", b"Undo this? ", b"\x1b[2K"], []
+
+    def wait(seconds: float) -> bool:
+        drawn.append("zkd undo" in capfd.readouterr().err)
+        return not outputs or bool(sign.give_way(outputs.pop(0)))
+
+    monkeypatch.setattr(streams, "SILENCE_S", 0)
+    monkeypatch.setattr(streams, "_may_draw", lambda: True)
+    monkeypatch.setattr(sign._ended, "wait", wait)
+    sign.resumes = True
+    sign.count("undo")
+    assert drawn[1:] == [True, False, True]
+
+
+def test_an_undo_to_a_zxid_is_taken_back_by_another_undo(
+    server: Server, config: Path, run_zkd: RunZkd
+) -> None:
+    client = server.client()
+    before = client.create("/twice", include_data=True)[1].czxid
+    client.create("/twice/child", b"new")
+    said = run_zkd("undo", "/twice", config, f"--at={before:#x}", "--yes")[1]
+    (command,) = re.findall(r"zkd (undo .*)", said)
+    assert client.exists("/twice/child") is None
+    assert run_zkd(*shlex.split(command))[0] == 0
+    assert client.get("/twice/child")[0] == b"new"
+
+
+def test_a_long_identity_widens_its_column(server: Server, config: Path, run_zkd: RunZkd) -> None:
+    client = server.client()
+    client.create("/aligned")
+    client.add_auth("digest", "a-user-with-a-long-name:secret")
+    client.set("/aligned", b"new")
+    until(lambda: "long-name" in run_zkd("history", "/aligned", config)[1])
+    lines = run_zkd("history", "/aligned", config)[1].splitlines()[:3]
+    assert len({line.rindex(" ") for line in lines}) == 1
 
 
 def test_ctrl_c_while_a_dataclass_is_defined_is_status_130(tmp_path: Path) -> None:

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.errors import Reason
 from zkd.base.jute import txn
 from zkd.base.jute.changes import TxnChange, changes
-from zkd.base.jute.codec import int_
+from zkd.base.jute.codec import int_, long_at
 from zkd.base.jute.names import ZNODE_WRITES
+from zkd.base.jute.path_filter import session_key, subtree_key
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import Caller, Callers
 from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.timeline import KEYS_MAX
 from zkd.tree.paths import ROOT, is_below
 
 PAUSE_MS: Final = 10_000
@@ -31,14 +33,33 @@ class HistoryEntry(TxnChange):
     """Why a client's change has no caller, as a sentence (zkd/ops/local/authors.py)."""
 
 
-def needles_of_subtree(path: str) -> list[bytes]:
-    """Return byte strings such that every transaction that changes the subtree, or a znode above
-    it, contains one. The empty string matches all transactions: quotas count changes elsewhere."""
-    if path == ROOT or is_below(path, "/zookeeper"):
-        return [b""]
+def needs_whole_tree(path: str) -> bool:
+    """Whether every transaction can change a subtree. Quotas count changes elsewhere."""
+    return path == ROOT or is_below(path, "/zookeeper")
+
+
+def keys_of(path: str, *, recursive: bool) -> set[bytes]:
+    """Return the `Keys` of the transactions that name a znode, or a znode of its subtree."""
     own = path.encode()
-    above = [own[:at] for at in range(1, len(own)) if own[at : at + 1] == b"/"]
-    return [own, _CLOSE_SESSION, *(int_(len(ancestor)) + ancestor for ancestor in above)]
+    return {own, subtree_key(own)} if recursive else {own}
+
+
+class SubtreeSelector:
+    """Selects at least the transactions that change a subtree or a znode above it, from segments
+    that it is given in order. `owners`: the sessions that have ephemerals there at first."""
+
+    def __init__(self, path: str, owners: Iterable[int]) -> None:
+        self._own = own = path.encode()
+        above = [own[:at] for at in range(1, len(own)) if own[at : at + 1] == b"/"]
+        self._needles = [own, _CLOSE_SESSION, *(int_(len(other)) + other for other in above)]
+        self.keys = {*keys_of(path, recursive=True), *above, *map(session_key, owners)}
+
+    def bodies(self, segment: Segment) -> Iterator[bytes]:
+        """Yield the selected transactions of a segment."""
+        for body in segment.containing(self._needles):
+            if len(self.keys) <= KEYS_MAX and self._own in body:  # it may create an ephemeral
+                self.keys.add(session_key(long_at(body, 0)))
+            yield body
 
 
 class ChangeFinder:
@@ -49,6 +70,7 @@ class ChangeFinder:
         self._recursive = recursive
         own = path.encode()
         self._needles = [own if recursive else int_(len(own)) + own, _CLOSE_SESSION]
+        self.keys = keys_of(path, recursive=recursive)
         self._ephemerals: dict[int, set[str]] = {}
         """The wanted ephemerals that each session was seen to create, and that still exist."""
         self._owners: dict[str, int] = {}
@@ -86,8 +108,10 @@ class ChangeFinder:
         if change.ephemeral:
             self._owners[path] = session
             self._ephemerals.setdefault(session, set()).add(path)
+            self.keys.add(session_key(session))
         elif path in self._owners and change.op == "delete":
             owner = self._owners.pop(path)
             self._ephemerals[owner].discard(path)
             if not self._ephemerals[owner]:
                 del self._ephemerals[owner]
+                self.keys.discard(session_key(owner))

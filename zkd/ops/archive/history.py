@@ -18,7 +18,7 @@ from zkd.ops.archive.omitting import is_same_transaction
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, time_of
 from zkd.ops.archive.store import Store
-from zkd.ops.archive.timeline import Timeline, ZxidSpan, timelines
+from zkd.ops.archive.timeline import Keys, Timeline, ZxidSpan, timelines
 from zkd.storage.snapshots.renewal import Renewal, lineage_of, related
 from zkd.storage.txnlog.log import MAX_ZXID
 
@@ -129,7 +129,7 @@ class ArchiveHistory:
         latest = math.inf if until.time_ms is None else until.time_ms
         finder = ChangeFinder(path, recursive=recursive)
         upto = MAX_ZXID if until.zxid is None else until.zxid
-        for segment in self._segments((since.zxid or 0) - 1, upto, earliest, latest):
+        for segment in self._segments((since.zxid or 0) - 1, upto, earliest, latest, finder.keys):
             try:
                 entries = list(finder.changes(segment))
             except Malformed as error:
@@ -137,7 +137,9 @@ class ArchiveHistory:
                 raise Damaged(what, self.where) from error
             yield from (change for change in entries if earliest <= change.time_ms <= latest)
 
-    def _segments(self, after: int, upto: int, earliest: float, latest: float) -> Iterator[Segment]:
+    def _segments(
+        self, after: int, upto: int, earliest: float, latest: float, keys: Keys
+    ) -> Iterator[Segment]:
         """Yield the segments of all timelines that may lie between two zxids and two times. A
         transaction that is in several timelines is yielded once, with the callers of all of
         them."""
@@ -164,7 +166,7 @@ class ArchiveHistory:
             others = [
                 timeline for timeline, its in spans[number + 1 :] if its.first_ms <= span.last_ms
             ]
-            for segment in timeline.segments(begin, end):
+            for segment in timeline.segments(begin, end, keys):
                 for other in others:
                     _add_callers(segment, other)
                 yield segment

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterable, Iterator
+from struct import Struct
 from typing import BinaryIO, Final
 
+from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 
 if sys.version_info >= (3, 14):
-    from compression import zstd
+    from compression import zstd as zstd
 else:
-    from backports import zstd
+    from backports import zstd as zstd
 
 PIECE_BYTES: Final = 1 << 20
 BLOCK_BYTES: Final = 128 << 10
@@ -20,6 +23,10 @@ OPTIONS: Final[dict[int, int]] = {
     zstd.CompressionParameter.compression_level: 1,
     zstd.CompressionParameter.checksum_flag: 1,
 }
+INDEX_BYTES_MAX: Final = 8 << 20
+_SKIPPABLE: Final = 0x184D2A5D
+"""The magic number of a frame that decompressors ignore."""
+_PAIR: Final = Struct("<II")
 
 
 class Damaged(OperatorError):
@@ -56,3 +63,23 @@ def unpacked(stream: BinaryIO, where: str, size: int = PIECE_BYTES) -> Iterator[
             yield decompressor.decompress(data, size)
         except zstd.ZstdError as error:
             raise Damaged(f"this file is damaged: {error}", where) from error
+
+
+def index_frame(index: bytes, label: str) -> bytes:
+    """Return the frame that ends a file with an index. Only a reader with `label` accepts it."""
+    end = _PAIR.pack(len(index), crc32(index, crc32(label.encode())))
+    return _PAIR.pack(_SKIPPABLE, len(index) + len(end)) + index + end
+
+
+def read_index(stream: BinaryIO, label: str) -> bytes:
+    """Return the index of a seekable file; empty if it is missing or damaged."""
+    end = stream.seek(0, os.SEEK_END) - _PAIR.size
+    if end < 0:
+        return b""
+    stream.seek(end)
+    size, checksum = _PAIR.unpack(stream.read(_PAIR.size))
+    if size > min(end, INDEX_BYTES_MAX):
+        return b""
+    stream.seek(end - size)
+    index = stream.read(size)
+    return index if crc32(index, crc32(label.encode())) == checksum else b""

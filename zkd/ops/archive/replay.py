@@ -8,13 +8,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
-from zkd.ops.archive.changes import needles_of_subtree
+from zkd.ops.archive.changes import SubtreeSelector, needs_whole_tree
+from zkd.ops.archive.excerpt import write_excerpt
 from zkd.ops.archive.history import Point
 from zkd.ops.archive.omitted_files import insert_placeholders
 from zkd.ops.archive.packing import Damaged
@@ -29,6 +30,7 @@ from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import count_between
 from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES
+from zkd.tree.paths import is_below
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
@@ -46,10 +48,11 @@ def tree_at(
     progress: Progress,
     *,
     partial: bool,
+    keeps_rest: bool = False,
     flush_bytes: int = FLUSH_BYTES,
 ) -> Iterator[TreeReader]:
     """Open the tree of a point in a temporary file, in which only the subtree `below` is right.
-    `partial`: see `write_tree_at`. Raises OperatorError."""
+    `partial` and `keeps_rest`: see `write_tree_at`. Raises OperatorError."""
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
         place = point.timeline, point.zxid, Path(scratch)
         path = write_tree_at(
@@ -58,6 +61,7 @@ def tree_at(
             below=below,
             progress=progress,
             partial=partial,
+            keeps_rest=keeps_rest,
             flush_bytes=flush_bytes,
         )
         with closing(TreeReader(path)) as reader:
@@ -79,6 +83,7 @@ def write_tree_at(
     below: str = "/",
     progress: Progress | None = None,
     partial: bool = False,
+    keeps_rest: bool = False,
     flush_bytes: int = FLUSH_BYTES,
 ) -> Path:
     """Write the tree at `zxid` into `folder` as a zkd snapshot, and return the file's path.
@@ -86,6 +91,7 @@ def write_tree_at(
     With `below`, only that subtree is correct in the file, and digests are not compared. A history
     with omitted values is refused unless `partial` is set. A partial tree has placeholders, so no
     server may get the file. Raises OperatorError, and leaves no file then.
+    With `keeps_rest`, the file also has the other znodes of the snapshot that the replay begins at.
     """
     path = folder / f"snapshot.{zxid:x}.zkd"
     lacks_values = False
@@ -103,18 +109,22 @@ def write_tree_at(
                 code="values_omitted",
             )
 
-    def bodies(segments: Iterable[Segment], needles: list[bytes]) -> Iterator[bytes]:
+    def bodies(segments: Iterable[Segment], selector: SubtreeSelector | None) -> Iterator[bytes]:
         for segment in segments:
             note(segment.lacks_values)
-            yield from segment.containing(needles)
+            yield from segment if selector is None else selector.bodies(segment)
 
     try:
-        base, certain = _write_base(timeline, zxid, path)
+        is_whole = needs_whole_tree(below)
+        base, certain = _write_base(timeline, zxid, path, None if is_whole or keeps_rest else below)
         note(insert_placeholders(path))
-        needles = needles_of_subtree(below if certain else "/")
-        segments = _counted(timeline.unbroken(base, zxid), zxid, progress)
-        agrees = _replay(path, bodies(segments, needles), zxid, settings, flush_bytes)
-        if not agrees and needles == [b""] and not lacks_values:
+        selector = (
+            SubtreeSelector(below, _owners(path, below)) if certain and not is_whole else None
+        )
+        keys = selector.keys if selector and partial else ()
+        segments = _counted(timeline.unbroken(base, zxid, keys), zxid, progress)
+        agrees = _replay(path, bodies(segments, selector), zxid, settings, flush_bytes)
+        if not agrees and selector is None and not lacks_values:
             raise Damaged(
                 f"the tree at 0x{base:x} and the transactions after it do not match the server's "
                 f"digest at 0x{zxid:x}",
@@ -146,9 +156,30 @@ def _damage_behind(error: BaseException, tree: Path) -> str | None:
     return None
 
 
-def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
-    """Write the newest sound snapshot at or below `zxid`. Return its zxid, and whether it
-    certainly belongs to the timeline."""
+def _owners(tree: Path, below: str) -> set[int]:
+    """Return the sessions that own znodes of a subtree."""
+    sql = "SELECT owner, path FROM ephemeral UNION ALL SELECT owner, path FROM special"
+    with closing(apsw.Connection(str(tree))) as db:
+        rows: Any = db.execute(sql)
+        return {owner for owner, path in rows if is_below(path, below)}
+
+
+def _try_excerpt(timeline: Timeline, base: int, top: str, path: Path) -> bool:
+    """Write a subtree of a timeline's snapshot as a tree file. If that fails, return False: the
+    caller copies the whole snapshot, which also reports any damage."""
+    with (
+        suppress(apsw.Error, OperatorError, Malformed, UnicodeDecodeError),
+        timeline.open_snapshot(base) as source,
+    ):
+        if source is not None and write_excerpt(source, top, path):
+            return True
+    remove_tree(path)
+    return False
+
+
+def _write_base(timeline: Timeline, zxid: int, path: Path, top: str | None) -> tuple[int, bool]:
+    """Write the newest sound snapshot at or below `zxid`, or at least its subtree `top`. Return its
+    zxid, and whether it certainly belongs to the timeline."""
     span = next(
         (candidate for candidate in timeline.spans() if candidate.first <= zxid <= candidate.last),
         None,
@@ -158,6 +189,8 @@ def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
         f"there is no snapshot from which 0x{zxid:x} can be reached", timeline.store.where
     )
     for base in sorted(bases, reverse=True):
+        if top is not None and _try_excerpt(timeline, base, top, path):
+            return base, True
         try:
             return base, timeline.unpack_snapshot(base, path)
         except Damaged as error:
@@ -177,7 +210,7 @@ def _counted(
     done = 0
     for segment in segments:
         yield segment
-        done += len(segment)
+        done += max(len(segment), count_between(segment.after, segment.last))
         if progress is not None:
             progress("transactions", done, done + count_between(segment.last, zxid))
 

@@ -21,7 +21,8 @@ from typing import Final
 
 from zkd.base import budget
 from zkd.base.errors import BAD_JSON
-from zkd.base.jute.txn import HEADER_BYTES, count_in_order
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.txn import HEADER, HEADER_BYTES, count_in_order
 from zkd.base.omitted import MARK
 from zkd.ops.archive.callers import Caller
 from zkd.ops.archive.manifest import FORMAT, require_format
@@ -89,6 +90,15 @@ class Segment(Sequence[bytes]):
         callers = list(dict.fromkeys(caller for segment in segments for caller in segment.callers))
         is_filtered = any(segment.is_filtered for segment in segments)
         return cls(segments[0].after, content, lengths, callers, is_filtered=is_filtered)
+
+    @classmethod
+    def skipped(cls, file: SegmentFile) -> Segment:
+        """The stand-in for a file that a search does not need. It has the file's zxids and times,
+        and one transaction that changes nothing."""
+        nothing = HEADER.pack(0, 0, file.last, file.last_ms, Op.ERROR) + bytes(4)
+        segment = cls.of(file.after, [nothing])
+        segment.first_ms = file.first_ms
+        return segment
 
     @property
     def lacks_values(self) -> bool:

@@ -19,6 +19,7 @@ import apsw
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
+from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.ownership import make_folder
 from zkd.config.omission import Omission
@@ -26,10 +27,10 @@ from zkd.ops.archive.callers import Callers, journal_bytes, parse_journal
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.omitted_files import copy_without_values, stored_paths
 from zkd.ops.archive.omitting import without_values
-from zkd.ops.archive.packing import PIECE_BYTES, packed
+from zkd.ops.archive.packed_tree import packed_tree
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.ops.archive.store import FolderStore, Store
-from zkd.ops.archive.timeline import Timeline, ZxidSpan
+from zkd.ops.archive.timeline import Keys, Timeline, ZxidSpan
 from zkd.storage import database, identity
 from zkd.storage.errors import LOG_DAMAGE, TreeDamaged
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
@@ -195,10 +196,10 @@ class ServerTimeline(Timeline):
     def quiet_until(self) -> tuple[int, int]:
         return (self.committed, self.opened_ms) if self.is_complete else (0, 0)
 
-    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+    def segments(self, after: int = 0, upto: int = MAX_ZXID, keys: Keys = ()) -> Iterator[Segment]:
         upto = min(upto, self.committed)
         while after < upto:
-            for segment in super().segments(after, upto):
+            for segment in super().segments(after, upto, keys):
                 yield from self._logged(after, segment.after)
                 after = segment.last
                 yield segment
@@ -267,6 +268,23 @@ class ServerTimeline(Timeline):
             bases.append((self.tree_zxid, self.opened_ms))
         return bases
 
+    @contextmanager
+    def open_snapshot(self, zxid: int) -> Iterator[apsw.Connection | None]:
+        path = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
+        if any(snapshot.zxid == zxid for snapshot in self.snapshots):
+            with super().open_snapshot(zxid) as db:
+                yield db
+        elif self.uses_snapshots and path.exists():
+            body = self.transaction(zxid)
+            digest = txn.decode(body).digest if body else None
+            with closing(TreeReader(path, cache_bytes=CACHE_BYTES)) as tree:
+                yield tree.db if digest and (tree.zxid, tree.digest) == (zxid, digest) else None
+        else:
+            path = tree_path(self.data_dir, self.meta.generation)
+            with closing(TreeReader(path, cache_bytes=CACHE_BYTES)) as tree:
+                is_same = tree.id == self.meta.id and tree.fuzzy_upto <= tree.zxid == zxid
+                yield tree.db if is_same and not self.omission else None
+
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
         if any(snapshot.zxid == zxid for snapshot in self.snapshots):
             return super().unpack_snapshot(zxid, path)
@@ -304,8 +322,7 @@ class ServerTimeline(Timeline):
         try:
             file = self._copy_tree(scratch, timeline or self.name)
             with scratch.open("rb") as plain:
-                pieces = packed(iter(lambda: plain.read(PIECE_BYTES), b""))
-                store.put(file.name, _watched(pieces, watch))
+                store.put(file.name, _watched(packed_tree(plain), watch))
         finally:
             remove_tree(scratch)
         return file
@@ -365,8 +382,8 @@ class BackupSource(ServerTimeline):
         super().__init__(data_dir, log_dir, committed)
         self.omission = Omission()
 
-    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
-        for segment in super().segments(after, upto):
+    def segments(self, after: int = 0, upto: int = MAX_ZXID, keys: Keys = ()) -> Iterator[Segment]:
+        for segment in super().segments(after, upto, keys):
             done = segment.after
             for logged in self._logged(done, segment.last) if segment.is_filtered else ():
                 if (purged := segment.part(done, logged.after)) is not None:

@@ -6,21 +6,36 @@ between them. A moment can be restored if a snapshot lies at or below it, with n
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
+import apsw
+
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.path_filter import filter_of, may_have
 from zkd.ops.archive.manifest import Manifest
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
-from zkd.ops.archive.packing import Damaged, packed, unpacked
+from zkd.ops.archive.packed_tree import opened_in_place
+from zkd.ops.archive.packing import Damaged, index_frame, packed, read_index, unpacked
 from zkd.ops.archive.segment import Segment
-from zkd.ops.archive.store import Missing, Store
+from zkd.ops.archive.store import FolderStore, Missing, Store
 from zkd.storage.txnlog.log import MAX_ZXID
 
 MANIFEST_BYTES_MAX: Final = 1 << 20
+FILTERED_BYTES: Final = 64 << 10
+"""A smaller segment gets no path filter, because reading it takes little longer."""
+KEYS_MAX: Final = 1000
+"""A search with more keys reads all segments."""
+
+Keys = Collection[bytes]
+"""What a search looks for (zkd/base/jute/path_filter.py); empty for everything. The search may
+change its keys between two segments."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,23 +156,35 @@ class Timeline:
 
     # -- reading -------------------------------------------------------------------------------
 
-    def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
+    def segments(self, after: int = 0, upto: int = MAX_ZXID, keys: Keys = ()) -> Iterator[Segment]:
         """The known transactions above `after` up to `upto`, each once. There is a gap where a
-        segment's `after` is above the last zxid of the one before."""
+        segment's `after` is above the last zxid of the one before. A file that has none of `keys`
+        may be replaced by `Segment.skipped`."""
         for file in sorted(self.files, key=lambda file: (file.after, -file.last)):
             if file.after >= upto or after >= upto:
                 return
             try:
-                segment = self.read(file).part(after, upto) if file.last > after else None
+                segment: Segment | None = None
+                if after <= file.after and file.last <= upto and self._lacks(file, keys):
+                    segment = Segment.skipped(file)
+                elif file.last > after:
+                    segment = self.read(file).part(after, upto)
             except Missing:  # it was old, and has been removed since it was listed
                 continue
             if segment is not None:
                 after = segment.last
                 yield segment
 
-    def unbroken(self, after: int, upto: int) -> Iterator[Segment]:
+    def _lacks(self, file: SegmentFile, keys: Keys) -> bool:
+        if not 0 < len(keys) <= KEYS_MAX or not isinstance(self.store, FolderStore):
+            return False
+        with self.store.open(file.name) as stream:
+            bits = read_index(stream, file.name)
+        return bool(bits) and not any(may_have(bits, key) for key in keys)
+
+    def unbroken(self, after: int, upto: int, keys: Keys = ()) -> Iterator[Segment]:
         """All transactions above `after` up to `upto`. Raises Damaged at a gap."""
-        for segment in self.segments(after, upto):
+        for segment in self.segments(after, upto, keys):
             if segment.after != after:
                 upto = segment.after
                 break
@@ -188,6 +215,17 @@ class Timeline:
             raise Damaged("the transactions in this file do not match its name", where)
         return segment
 
+    @contextmanager
+    def open_snapshot(self, zxid: int) -> Iterator[apsw.Connection | None]:
+        """Open the snapshot of one of `bases` without copying it. None if that is not possible, or
+        if it may belong to another timeline. Raises apsw errors, too."""
+        name = {snapshot.zxid: snapshot.name for snapshot in self.snapshots}.get(zxid)
+        if name is None or not isinstance(self.store, FolderStore):
+            yield None
+            return
+        with self.store.open(name) as stream, opened_in_place(stream) as db:
+            yield db
+
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
         """Write the snapshot of one of `bases` to a new file. False if it is not certain that it
         belongs to this timeline. Raises OSError, too."""
@@ -209,7 +247,11 @@ def timelines(store: Store) -> list[Timeline]:
 def put_segment(store: Store, timeline: str, segment: Segment) -> SegmentFile:
     """Write a segment into a store. Raises OperatorError."""
     file = segment.file(timeline)
-    store.put(file.name, packed(segment.encode()))
+    index = []
+    if len(segment.content) >= FILTERED_BYTES and isinstance(store, FolderStore):
+        with suppress(Malformed):  # a reader reports it
+            index = [index_frame(filter_of(segment.content, list(segment.lengths)), file.name)]
+    store.put(file.name, chain(packed(segment.encode()), index))
     return file
 
 

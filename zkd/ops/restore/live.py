@@ -28,7 +28,7 @@ from zkd.ops.archive.omitted_files import has_omitted
 from zkd.ops.archive.recording import base_of
 from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.local import rewriting
-from zkd.ops.local.acknowledged import current_tree
+from zkd.ops.local.acknowledged import current_tree, flush_if_far_behind
 from zkd.ops.local.histories import server_history
 from zkd.ops.local.processes import committed_of, folder_of_server, may_be_member
 from zkd.ops.local.server_files import arguments_for
@@ -69,7 +69,7 @@ class Request:
     """The server and the subtree that are restored, and the options of `zkd restore`.
     `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
     plan only describes the replacement of a stopped server's files. `only_znode`: the znode `below`
-    is restored without its descendants."""
+    is restored without its descendants. `is_undo`: the command is `zkd undo`."""
 
     server: Config
     below: str
@@ -79,6 +79,7 @@ class Request:
     keeps_types: bool = False
     is_sent: bool = True
     only_znode: bool = False
+    is_undo: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +140,7 @@ def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]
     OperatorError."""
     upto = MAX_ZXID if committed is None else committed
     with leaving_no_trace(), explained(server.data_dir, "see `zkd check`"):
+        flush_if_far_behind(server)
         tree = current_tree(server, upto)
     with closing(tree):
         yield tree
@@ -403,5 +405,7 @@ def _way_back(request: Request, zxid: int) -> str:
             source = ["--at", hex(zxid), *["--timeline", present.name] * several]
     if not source or not server.history_retain:
         source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
+    elif request.is_undo:
+        return shlex.join(["zkd", "undo", request.below, *arguments_for(server), *source, "--yes"])
     what = ["--live"] if request.below == ROOT else ["--path", request.below]
     return shlex.join(["zkd", "restore", *source, *arguments_for(server), *what])

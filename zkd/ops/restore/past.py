@@ -117,7 +117,12 @@ class RestoreSource:
             else:
                 with self._history(server) as history:
                     point = history.find(self.moment or Moment(), self.timeline)
-                    tree = tree_at(point, tree_settings(server), below, progress, partial=partial)
+                    # Without identities, `require_same_ensemble` compares znodes all over the tree.
+                    is_compared = bool(self.path or self.from_backup) and (
+                        related(point.ensemble, identity.read_or_empty(server.data_dir)) is None
+                    )
+                    place = point, tree_settings(server), below
+                    tree = tree_at(*place, progress, partial=partial, keeps_rest=is_compared)
                     past = _described(stack.enter_context(tree), history, point, server)
             yield past
 

@@ -19,7 +19,7 @@ from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.config.omission import Omission
-from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.server.admin.console import acl_edits, past, past_acls, values
@@ -352,7 +352,7 @@ def subtree_changes(call: Call) -> Json:
 
 def _fill(timeline: ServerTimeline, page: RunPage, path: str, after: int, upto: int) -> None:
     began = time.monotonic()
-    for part in past.parts(timeline, after, upto):
+    for part in past.parts(timeline, after, upto, keys_of(path, recursive=True)):
         page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
         passed, has_more = time.monotonic() - began, part.after > after
         if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):

@@ -16,13 +16,13 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.units import size as size_text
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
+from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.history import ArchiveHistory, Moment, Point, time_text
 from zkd.ops.archive.packing import unpacked
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.archive.timeline import timelines
+from zkd.ops.archive.timeline import Keys, timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
 from zkd.storage.treefile.named import NamedNode, node_at
@@ -81,6 +81,14 @@ def point_at(timeline: ServerTimeline, zxid: int) -> Point:
         raise ApiError("no_history", text) from None
 
 
+def needs_whole_copy(timeline: ServerTimeline) -> bool:
+    """Whether reading a recent state of a subtree may take a copy of the whole tree."""
+    if not timeline.snapshots:
+        return bool(timeline.bases())
+    with timeline.open_snapshot(timeline.snapshots[-1].zxid) as db:
+        return db is None
+
+
 def rebuilt_znode(
     config: Config, committed: int, path: str, zxid: int, flush_bytes: int, tree_bytes_max: int
 ) -> NamedNode | None:
@@ -125,11 +133,11 @@ def backwards(
     """The changes of a znode above the zxid `after` up to `upto`, in short steps. Each step has its
     changes, the newest first, and the zxid above which all has been searched. The steps end early
     where the history begins, or has a gap."""
-    for part in parts(timeline, after, upto):
+    for part in parts(timeline, after, upto, keys_of(path, recursive=False)):
         yield list(ChangeFinder(path, recursive=False).changes(part))[::-1], part.after
 
 
-def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
+def parts(timeline: ServerTimeline, after: int, upto: int, keys: Keys = ()) -> Iterator[Segment]:
     """The transactions above the zxid `after` up to `upto`, in short segments, the newest segment
     first. They end early where the history begins, or has a gap."""
     upto = min(upto, timeline.committed)
@@ -139,12 +147,12 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
     while upto > after:
         begin = max(after, _window_begin(timeline, upto, step))
         window, size = [], 0
-        for segment in timeline.segments(begin, upto):
+        for segment in timeline.segments(begin, upto, keys):
             window.append(segment)
             if (size := size + len(segment.content)) >= SEGMENT_BYTES and step > 1:
                 break
         if len(timeline.damage) > known_damage:  # the span may have a gap now
-            yield from parts(timeline, after, upto)
+            yield from parts(timeline, after, upto, keys)
             return
         if size >= SEGMENT_BYTES and window[-1].last < upto and step > 1:
             step = max(1, min(step, sum(map(len, window))) // 2)  # the window was too large

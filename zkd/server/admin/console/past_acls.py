@@ -12,7 +12,9 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+import apsw
 
 from zkd.base.jute.codec import int_, string
 from zkd.base.jute.protocol import Op
@@ -21,15 +23,15 @@ from zkd.base.jute.txn import HEADER_BYTES
 from zkd.config import Config
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.names import SnapshotFile
-from zkd.ops.archive.omitted_files import insert_placeholders
 from zkd.ops.archive.packing import unpacked
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.gate import UNKNOWN
-from zkd.storage.treefile.named import node_at
-from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.reader import NODE, TreeReader
+from zkd.storage.treefile.schema import split
+from zkd.storage.treefile.sums import intact
 from zkd.tree import acl as acls
 
 SEARCH_WITHIN_S: Final = 2.0
@@ -81,7 +83,7 @@ def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | N
     deadline = time.monotonic() + SEARCH_WITHIN_S
     finder = ChangeFinder(path, recursive=False)
     last = None
-    for segment in timeline.segments(zxid):
+    for segment in timeline.segments(zxid, keys=finder.keys):
         if segment.after > zxid or time.monotonic() > deadline:
             break
         for change in finder.changes(segment):
@@ -95,13 +97,21 @@ def _last_set(timeline: ServerTimeline, path: str, zxid: int) -> tuple[bytes | N
 
 def _in_snapshot(timeline: ServerTimeline, snapshot: SnapshotFile, path: str) -> bytes:
     with tree_of(timeline, snapshot) as tree:
-        node = None if tree is None else node_at(tree, path)
-    return UNKNOWN if node is None else acls.expand(node.acl)
+        return UNKNOWN if tree is None else _acl_in(tree, path)
+
+
+def _acl_in(tree: apsw.Connection, path: str) -> bytes:
+    row: Any = tree.execute(NODE, split(path)).get
+    return acls.expand(row[2]) if row is not None and intact(path, row) else UNKNOWN
 
 
 @contextmanager
-def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeReader | None]:
-    """A tree of the history in a temporary file; None if it exceeds TREE_BYTES_MAX."""
+def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[apsw.Connection | None]:
+    """A tree of the history; None if it has no index and exceeds TREE_BYTES_MAX."""
+    with timeline.open_snapshot(snapshot.zxid) as db:
+        if db is not None:
+            yield db
+            return
     store = timeline.store
     with tempfile.TemporaryDirectory(prefix="zkd-console-") as folder:
         copy = Path(folder, "tree")
@@ -111,9 +121,8 @@ def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeRe
                     yield None
                     return
                 file.write(piece)
-        insert_placeholders(copy)
-        with closing(TreeReader(copy)) as reader:
-            yield reader
+        with closing(TreeReader(copy, may_lack_values=True)) as reader:
+            yield reader.db
 
 
 # -- the ACLs of many znodes -----------------------------------------------------------------------
@@ -148,8 +157,8 @@ class SubtreeAcls:
         self._events: dict[str, list[_Event]] = {path: [] for path in paths}
         """The events above `_searched`, the newest first."""
         self._searched = timeline.committed
-        self._parts = past.parts(timeline, 0, timeline.committed)
-        self._trees: dict[SnapshotFile, TreeReader | None] = {}
+        self._parts = past.parts(timeline, 0, timeline.committed, [path.encode() for path in paths])
+        self._trees: dict[SnapshotFile, apsw.Connection | None] = {}
 
     def then(self, path: str, zxid: int, now: RawZnode | None) -> bytes:
         """The ACL just after `zxid`. `now`: the znode at this path, read before the history."""
@@ -164,7 +173,7 @@ class SubtreeAcls:
         while not events or events[-1].zxid > zxid:
             tree = self._tree(base) if base is not None and self._searched <= base.zxid else None
             if tree is not None:
-                return UNKNOWN if (node := node_at(tree, path)) is None else acls.expand(node.acl)
+                return _acl_in(tree, path)
             if not self._step():
                 return self._first(path)
         return next(event.acl for event in events if event.zxid <= zxid)
@@ -210,7 +219,7 @@ class SubtreeAcls:
         self._searched = part.after
         return True
 
-    def _tree(self, snapshot: SnapshotFile) -> TreeReader | None:
+    def _tree(self, snapshot: SnapshotFile) -> apsw.Connection | None:
         if snapshot not in self._trees and time.monotonic() < self._deadline:
             tree = tree_of(self._timeline, snapshot)
             self._trees[snapshot] = self._stack.enter_context(tree)

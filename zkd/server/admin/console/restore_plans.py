@@ -19,7 +19,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.ops.archive.changes import ChangeFinder
+from zkd.ops.archive.changes import ChangeFinder, keys_of
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import current_tree
@@ -172,7 +172,7 @@ def _of_entry(timeline: ServerTimeline, limits: _Limits, until: int) -> set[str]
     A deleted znode cannot return without its ancestors, so they are included."""
     wish, session = limits.wish, None
     paths: set[str] = set()
-    for part in past.parts(timeline, wish.zxid, until):
+    for part in past.parts(timeline, wish.zxid, until, keys_of(wish.path, recursive=True)):
         limits.check_time()
         for change in reversed(list(ChangeFinder(wish.path, recursive=True).changes(part))):
             session = change.session if session is None else session

@@ -295,6 +295,7 @@ def _of_history(call: Call) -> Iterator[str]:
         with past.opened(call.config, committed) as timeline:
             is_recorded = any(span.last >= committed for span in timeline.restorable())
             tree_bytes = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
+            needs_copy = past.needs_whole_copy(timeline)
     except ApiError as error:
         yield str(error)
         return
@@ -302,7 +303,7 @@ def _of_history(call: Call) -> Iterator[str]:
         yield "The history of this server does not have the present tree (history.retain)."
     needs_acls = not call.caller.may_read_everything()
     most = past_acls.TREE_BYTES_MAX if needs_acls else past.TREE_BYTES_MAX
-    if tree_bytes > most:
+    if needs_copy and tree_bytes > most:
         yield f"The whole tree exceeds {size(most)}, so the console may not find its earlier state."
 
 
