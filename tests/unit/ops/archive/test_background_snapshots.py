@@ -20,10 +20,12 @@ def test_slow_snapshots_in_a_row_leave_time_for_removals(
     clock, release = Clock(monkeypatch), tmp_path / "release"
     machine = Machine(tmp_path / "data", tmp_path / "to", **{"backup.snapshot.transactions": "1"})
     machine.install(EMPTY, named(1)).backup()
-    sender = machine.sender()
+    sender, copied = machine.sender(), tmp_path / "copied"
     monkeypatch.setattr(sending, "PURGE_WITHIN_S", 0)
     monkeypatch.setattr(
-        sender, "_progress", lambda job, *_: job != "snapshot" or until(release.exists)
+        sender,
+        "_progress",
+        lambda job, *_: job != "snapshot" or copied.touch() or until(release.exists),
     )
     with destination_of(machine.config).state.locked(""):
         try:
@@ -31,6 +33,8 @@ def test_slow_snapshots_in_a_row_leave_time_for_removals(
                 machine.write(clock)
                 machine.flush()
                 sender.send(last=False)
+                if sender.is_sending_snapshot:
+                    until(copied.exists)  # `flush` needs the tree file for itself
             clock.ms += 86_400_000
             assert covered(history_of(machine.to).timelines[-1].files)
             release.touch()
