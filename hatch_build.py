@@ -79,6 +79,7 @@ zkd/server/frontend/other_frontends.py
 zkd/server/frontend/process.py
 zkd/server/frontend/reading/cache.py
 zkd/server/frontend/reading/long_reads.py
+zkd/server/frontend/reading/misses.py
 zkd/server/frontend/reading/packed.py
 zkd/server/frontend/reading/reads.py
 zkd/server/frontend/reading/replica.py
@@ -126,6 +127,8 @@ zkd/server/storage/process.py
 zkd/server/storage/subscribers.py
 zkd/storage/treefile/changes.py
 zkd/storage/treefile/counters.py
+zkd/storage/treefile/descent.py
+zkd/storage/treefile/prefetch.py
 zkd/storage/engine.py
 zkd/storage/txnlog/log.py
 zkd/storage/txnlog/keeper.py
@@ -141,6 +144,7 @@ zkd/tree/base.py
 zkd/tree/digest.py
 zkd/tree/effects.py
 zkd/tree/ephemeral.py
+zkd/tree/lookups.py
 zkd/tree/multi.py
 zkd/tree/nodes.py
 zkd/tree/operations.py

@@ -35,6 +35,11 @@ CACHES: Final = Bound(4, 256 * MIB)
 UNFLUSHED: Final = Bound(4, 1024 * MIB)
 """The changes that the tree file lacks, of which storage and each front-end have a copy. Storage
 takes no transactions until it has flushed. A peer postpones its replay until then."""
+INTERIOR_PAGES: Final = Bound(1, MIB // 4)
+"""The pages that the peer and each front-end keep for prefetching. The oldest are dropped.
+With more, a kept page could be missing from both SQLite's cache and the kernel's."""
+PREFETCHES: Final = Bound(1, MIB // 2)
+"""The znodes that one process awaits from the disk, counted as a page each. Further ones wait."""
 LOG_SLICE: Final = Bound(1, 2 * MIB)
 """The transactions of one query of the log. The reader gets the others from its next query."""
 NEW_TREE: Final = Bound(1, 32 * MIB)

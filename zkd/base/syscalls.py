@@ -8,11 +8,13 @@ kernel. The functions here work in all builds, so there is no second path that i
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import time
 from typing import Final
 
 _MFD_CLOEXEC: Final = 1
+_RWF_NOWAIT: Final = 8
 _POLL_S: Final = 0.002
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
@@ -24,6 +26,36 @@ def memory_file(name: str) -> int:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
     return descriptor
+
+
+class PageCache:
+    """The kernel's cache of one file, in pages that count from 0. All methods raise OSError."""
+
+    def __init__(self, fd: int, page_bytes: int) -> None:
+        if not hasattr(_libc, "preadv64v2"):
+            raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+        self.fd = fd
+        self._size = page_bytes
+        self._buffer = ctypes.create_string_buffer(page_bytes)
+        self._vector = (ctypes.c_size_t * 2)(ctypes.addressof(self._buffer), page_bytes)
+        self._offset = ctypes.c_int64()
+
+    def request(self, first: int, count: int) -> None:
+        """Have the disk read some pages in the background."""
+        os.posix_fadvise(self.fd, first * self._size, count * self._size, os.POSIX_FADV_WILLNEED)
+
+    def read(self, page: int, wait: bool) -> bytes | None:
+        """Return a page. Without `wait`, return None unless it is in memory: preadv2(2)."""
+        if wait:
+            return os.pread(self.fd, self._size, page * self._size)
+        self._offset.value = page * self._size
+        count: int = _libc.preadv64v2(self.fd, self._vector, 1, self._offset, _RWF_NOWAIT)
+        if count >= 0:
+            return self._buffer.raw[:count]
+        code = ctypes.get_errno()
+        if code != errno.EAGAIN:
+            raise OSError(code, os.strerror(code))
+        return None
 
 
 def reap_child(pid: int, deadline: float) -> bool:

@@ -10,6 +10,7 @@ a descriptor drops the POSIX locks of the whole process. The `-wal` file carries
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import fcntl
 import os
@@ -137,6 +138,20 @@ def _prepared(db: apsw.Connection, cache_bytes: int) -> apsw.Connection:
     db.pragma("cache_size", -max(64, cache_bytes // 1024))
     db.pragma("query_only", True)
     return db
+
+
+def descriptor(db: apsw.Connection, path: Path) -> int:
+    """Return SQLite's own descriptor of the main file at `path`, or raise OSError. It is valid
+    while `db` is open, and must not be closed. SQLite has no call for this, so the number is taken
+    from `struct unixFile` (os_unix.c), where it follows three pointers, and is then verified."""
+    file = ctypes.c_void_p()
+    if db.open_vfs == "unix":
+        db.file_control("main", apsw.SQLITE_FCNTL_FILE_POINTER, ctypes.addressof(file))
+    if file.value:
+        fd = ctypes.c_int.from_address(file.value + 3 * ctypes.sizeof(file)).value
+        if os.path.samestat(os.fstat(fd), path.stat()):
+            return fd
+    raise OSError(errno.EBADF, os.strerror(errno.EBADF), str(path))
 
 
 def _keep_plans(db: apsw.Connection) -> None:

@@ -9,6 +9,7 @@ A request becomes a transaction:
 A transaction changes the tree:
     state.py         `TreeState`: the changes, for prepared and for replayed transactions
     nodes.py         the nodes in memory, above the tree on disk (base.py)
+    lookups.py       the paths that a request or a transaction will look up
     quota.py, tenant_usage.py     the usage of subtrees; tenants.py has the tenants' settings
     effects.py       the changes as storage and front-ends receive them
     watches.py       the watches that effects trigger

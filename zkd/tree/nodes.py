@@ -189,6 +189,10 @@ class NodeStore:
             after = names[-1] if more else ""
         return paths if len(paths) <= most else None
 
+    def is_in_memory(self, path: str) -> bool:
+        """Return whether `get` needs no read of the tree file."""
+        return path in self._nodes
+
     def in_table(self, path: str) -> PNode:
         """Return a node that must be in memory, such as one that has just been changed."""
         return self._nodes[path]

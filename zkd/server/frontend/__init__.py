@@ -12,6 +12,7 @@ sends writes to the peer, and applies the transactions that the peer sends back.
                          words, pipeline. client.py has the connection that all parts refer to,
                          and states.py its legal states
     reading/             reads.py answers from replica.py, which has tree_view.py and cache.py;
+                         misses.py holds a connection while the disk is read for it;
                          clickhouse.py has the virtual /keeper and filtered listings
                          streams.py sends its long multiReads from a frozen_tree.py
     writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;

@@ -21,6 +21,7 @@ from zkd.config.derived import tree_settings
 from zkd.server.peer.growth import GrowthLimit
 from zkd.server.peer.sessions import Conn
 from zkd.server.peer.tenants import PeerTenants
+from zkd.storage.treefile.prefetch import Prefetcher
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.telemetry.logs.malformed import MalformedRequests
 from zkd.tree.acl import AclLimits
@@ -98,6 +99,7 @@ class Validator:
         """Whether memory holds changes that are already in the tree file and can be freed."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
         """Recent zxids, with the tree's digest after each."""
+        self.prefetcher = Prefetcher()
         self._has_dropped = False
         self._clock = WallClock(int(monotonic() * 1000), int(time() * 1000))
 
@@ -114,6 +116,7 @@ class Validator:
             on_damage=self._metrics.damaged,
         )
         self._metrics.tree_opened(monotonic() - began)
+        tree.prefetch_with(self.prefetcher)
         return tree
 
     def state_over(self, base: TreeReader) -> TreeState:
@@ -202,6 +205,16 @@ class Validator:
         return writes_at(self.tree.nodes.pinned_bytes, self._config.cache_bytes)
 
     # -- transactions --------------------------------------------------------------------------
+
+    def prefetch(self, writes: list[list[str]]) -> None:
+        """Have the disk read in parallel what a batch will look up: some paths for each write.
+        Call this only while `prefetcher` has credit."""
+        assert self.tree is not None
+        nodes = self.tree.nodes
+        missing = {path: None for paths in writes for path in paths if not nodes.is_in_memory(path)}
+        self.prefetcher.credit -= max(len(writes), len(missing))
+        if len(missing) > 1:
+            self.prefetcher.fetch_all(missing)
 
     def prepare(
         self,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from operator import length_hint
 from pathlib import Path
+from time import monotonic
 from typing import Any, Final, Protocol, TypeVar
 
 import apsw
@@ -18,6 +19,7 @@ from zkd.base import budget
 from zkd.storage import database
 from zkd.storage.errors import MEND_READ, MEND_ROW, RowDamaged, TreeDamaged
 from zkd.storage.files import find_log, tree_path
+from zkd.storage.treefile.prefetch import Prefetcher
 from zkd.storage.treefile.schema import TreeMeta, join, split
 from zkd.storage.treefile.sums import intact, session_sum, sum_of
 from zkd.tree.paths import ROOT
@@ -49,6 +51,8 @@ ROWS = f"SELECT parent, name, {COLUMNS} FROM node WHERE "
 ROWS_WITHOUT_DATA = "SELECT parent, name, NULL, stat, acl, NULL, stat_sum, acl_sum FROM node WHERE "
 ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
 
+SLOW_S: Final = 0.0001
+"""A lookup that takes longer than this may have waited for the disk."""
 SLICE: Final = 256
 """The number of rows that one query reads while a subtree is walked."""
 SLICE_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
@@ -92,6 +96,7 @@ class TreeReader:
         self.path = path
         self._may_lack_values = may_lack_values
         self._on_damage = on_damage
+        self._prefetcher: Prefetcher | None = None
         self.db = database.open_reader(path, cache_bytes, vfs)
         self._cursor = self.db.cursor()
         self._execute = self._cursor.execute
@@ -127,15 +132,23 @@ class TreeReader:
         self._read_meta()
         return self.zxid
 
+    def prefetch_with(self, prefetcher: Prefetcher) -> None:
+        """Let `prefetcher` work for this reader from now on, and report slow lookups to it."""
+        self._prefetcher = prefetcher
+        prefetcher.follow(self.db, self.path)
+
     # -- single nodes --------------------------------------------------------------------------
 
     def node(self, path: str) -> Node | None:
         """Return the data, raw stat and ACL of a znode, or None. "" also denotes the root."""
         parent, _, name = path.rpartition("/")
+        began = monotonic()
         try:
             row: Any = self._execute(NODE, (parent, name)).fetchone()
         except (apsw.CorruptError, UnicodeDecodeError) as e:
             raise self._damaged(path or "/", e) from e
+        if monotonic() - began > SLOW_S and self._prefetcher is not None:
+            self._prefetcher.note_slow_read()
         if row is None:
             return None
         if intact(path or "/", row):

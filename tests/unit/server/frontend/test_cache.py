@@ -320,3 +320,12 @@ def test_evicted_replies_are_packed_and_packed_ones_go_while_the_table_is_small(
         assert cache.bytes == cache._packed.bytes
     cache.clear()
     assert [cache.get(key) for key in keys] == [None] * 40
+
+
+def test_peeking_finds_every_entry_and_moves_none() -> None:
+    cache = filled(12, 10 * ENTRY)
+    assert all(cache.peek(key) is entry for key, entry in entries(cache).items())
+    assert (len(cache.young), len(cache.old), len(cache.last)) == (1, 5, 4)
+    cache = filled(20)
+    cache.add(request("/a"), created(1))
+    assert (cache.peek(request("/a")), cache.peek("/not/in/the/cache")) == (created(1), None)

@@ -75,13 +75,13 @@ class ClientConnection:
     __slots__ = (
         "_context", "_pause_reasons", "address", "admitted", "answered_at", "asked_session",
         "asked_timeout_ms", "backlog", "buffer", "delayed_bytes", "drains", "established",
-        "excess_bytes", "has_read_only", "heard_at", "identities", "is_clickhouse", "last_latency",
-        "last_op", "last_xid", "last_zxid", "latency_max", "latency_min", "latency_sum", "leased",
-        "login", "login_ends", "missing_bytes", "multi_read_max", "muted", "number", "out",
-        "password", "pending", "pending_bytes", "read_only", "received", "reported", "resume_at",
-        "secure", "seen_zxid", "sent", "session", "session_state", "skipped_bytes", "started",
-        "state", "timed", "timeout_ms", "transport", "trusted", "usage", "waited_ms", "watching",
-        "withheld", "write_paused", "yielded",
+        "examined", "excess_bytes", "has_read_only", "heard_at", "identities", "is_clickhouse",
+        "last_latency", "last_op", "last_xid", "last_zxid", "latency_max", "latency_min",
+        "latency_sum", "leased", "login", "login_ends", "missing_bytes", "multi_read_max", "muted",
+        "number", "out", "password", "pending", "pending_bytes", "read_only", "received",
+        "reported", "resume_at", "secure", "seen_zxid", "sent", "session", "session_state",
+        "skipped_bytes", "started", "state", "timed", "timeout_ms", "transport", "trusted", "usage",
+        "waited_ms", "watching", "withheld", "write_paused", "yielded",
     )  # fmt: skip
 
     def __init__(self, context: ClientContext) -> None:
@@ -142,6 +142,8 @@ class ClientConnection:
         """The number of bytes still needed to complete the frame that begins in `buffer`."""
         self.skipped_bytes = 0
         """The bytes of a refused request that still have to be discarded."""
+        self.examined = 0
+        """The number of the next requests whose znodes have been prefetched (misses.py)."""
         self.backlog: Backlog | None = None
         """The requests delayed by a tenant's rate limit. They precede the bytes in `buffer`."""
         self.pending: list[PendingRequest] = []

@@ -41,6 +41,7 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.reading.cache import may_be_prepared
+from zkd.server.frontend.reading.misses import Misses
 from zkd.server.frontend.reading.reads import ESTIMATE_MAX, Reads
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.costs import Costs
@@ -112,6 +113,7 @@ class Pipeline:
         self._intake = intake
         self._unread = unread
         self._reply_room: states.ReplyRoom = unread.room
+        self._misses = Misses(loop, replica, self._resume_fetched)
 
     # -- from bytes to frames ------------------------------------------------------------------
 
@@ -223,6 +225,7 @@ class Pipeline:
         is_full = self._reply_room.is_full
         room = SCARCE_BYTES if is_full else TURN_BYTES
         until = 0.0
+        examined = client.examined if self._replica.prefetcher.credit > 0 else -1
         while end - pos >= 12:
             length: int = read_i32_be(data, pos)
             xid = read_i32_be(data, pos + 4)
@@ -231,6 +234,10 @@ class Pipeline:
                 break
             if length > frame_max and length > self._limit_at(client, data, pos):
                 break
+            if count == examined:
+                examined += self._misses.examine(client, data, pos)
+                if client.state != states.OPEN:
+                    break
             frame = data[pos + 8 : stop]
             if metered and not self._tenants.admits(client, frame):
                 beyond_rate = True
@@ -275,6 +282,7 @@ class Pipeline:
             if room < 0 and not pending:
                 turn_is_over = True
                 break
+        client.examined = max(examined - count, 0)
         if ready is not None:
             self._queue_prepared(client, ready, data, last)
         if turn_is_over:
@@ -578,6 +586,11 @@ class Pipeline:
         """Send the replies that were held back for a lease renewal, and continue the reads."""
         client.release_replies()
         self.continue_reads(client)
+
+    def _resume_fetched(self, client: ClientConnection) -> None:
+        """Handle the requests that have waited for the disk, if clients may still be answered."""
+        if not (self._grant.needs_check(monotonic()) and self._grant_lapsed()):
+            self.resume_held(client)
 
     def resume_held(self, client: ClientConnection) -> None:
         """Handle a connection's buffered requests and send the replies, if it still buffers."""

@@ -41,7 +41,7 @@ UNPROVEN: Final = 2
 OPEN: Final = 3
 """The state of a connection whose requests are handled as they arrive."""
 HELD: Final = 4
-"""The state in which requests are only buffered, as during a login or a large listing."""
+"""The state in which requests are only buffered, as for a login, a large listing or the disk."""
 CLOSING: Final = 5
 """The state of a connection for which a closeSession has been submitted."""
 CLOSED: Final = 6

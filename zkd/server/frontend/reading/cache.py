@@ -124,6 +124,13 @@ class Cache:
         entry = self.young.get(key)
         return self.older(key) if entry is None else entry
 
+    def peek(self, key: Any) -> Any:
+        """Return the entry for a key, or None, without marking it as used."""
+        entry = self.young.get(key) or self.old.get(key) or self.last.get(key)
+        if entry is None and isinstance(key, bytes):
+            return self._packed.get(key)
+        return entry
+
     def older(self, key: Any) -> Any:
         """Return the entry for a key that was not used recently, or None. Mark it as recently used;
         do so only once in RARELY hits for a compactly stored reply, which then grows."""

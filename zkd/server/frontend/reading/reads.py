@@ -14,7 +14,7 @@ from typing import Final
 from zkd.base.bus.messages import READ_ONLY
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.codec import Malformed, Reader, int_, int_at, text
-from zkd.base.jute.names import FORWARDED_OPS, LISTINGS, MULTI_READ_OPS, OP_LABELS
+from zkd.base.jute.names import FORWARDED_OPS, LISTINGS, MULTI_READ_OPS, OP_LABELS, ZNODE_READS
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -697,6 +697,23 @@ class Reads:
             client.refuse("sasl.malformed")
             return
         self._authenticator.step(client, xid, token)
+
+
+def lookups(frame: bytes, most: int) -> list[tuple[int, str]]:
+    """Return the opcode and path of the first `most` znodes that a request reads here."""
+    op = int_at(frame, 0)
+    found: list[tuple[int, str]] = []
+    try:
+        if op in ZNODE_READS:
+            found.append((op, _path(frame)[0] or "/"))
+        elif op == Op.MULTI_READ:
+            for part, path, _ in _reads_of(frame, CLICKHOUSE_READS):
+                found.append((part, path or "/"))
+                if len(found) == most:
+                    break
+    except Malformed:  # `Reads.run` will answer with the error
+        pass
+    return found
 
 
 def _path(frame: bytes, start: int = 4) -> tuple[str, int]:

@@ -21,6 +21,7 @@ from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
+from zkd.storage.treefile.prefetch import Prefetcher
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.txnlog.log import LogReader
 from zkd.telemetry.metrics.registry import Summary
@@ -65,6 +66,7 @@ class Replica:
         """The tree at the applied zxid; None before the first `catch_up`."""
         self.cache = Cache(self.cache_bytes)
         """The cache of znodes, and of the encoded replies that any client may receive."""
+        self.prefetcher = Prefetcher()
         self._uncached_ops: set[bytes] = set()
         """The encoded opcodes whose replies are not cached."""
         # An audited read must reach its handler, so it cannot be answered from the cache.
@@ -100,6 +102,15 @@ class Replica:
             cache_bytes=READER_CACHE_BYTES,
             on_damage=self._metrics.damaged,
         )
+
+    def advance(self) -> bool:
+        """Switch to the tree file's newest version if possible, and return whether it was."""
+        if not self.view.advance():
+            return False
+        reader = self.view.reader
+        assert isinstance(reader, TreeReader)
+        reader.prefetch_with(self.prefetcher)
+        return True
 
     # -- applying ------------------------------------------------------------------------------
 
@@ -202,6 +213,7 @@ class Replica:
             if reader.zxid > applied and self.watches.count:
                 self._clients.close_watching()
             self.view.restart(reader)
+        reader.prefetch_with(self.prefetcher)
         state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:

@@ -211,6 +211,20 @@ class TreeView:
         cache.add(path, node)
         return node
 
+    def is_in_memory(self, path: str, with_names: bool) -> bool:
+        """Return whether a znode, and perhaps its children's names, need no read of the file."""
+        node: Node | None = self._changed.get(path)
+        if node is None:
+            node = self._cache.peek(path)
+        if node is None:
+            reply: bytes | None = self._cache.peek(GET_DATA + path_record(path))
+            return reply is not None and is_leaf(reply[-STAT_BYTES:])
+        if node.data is UNKNOWN or node.acl is UNKNOWN:
+            return False
+        if with_names and len(node.stat) > 0 and num_children(node.stat) > 0:
+            return path in self._lists
+        return True
+
     def _keep_reply(self, path: str, request: bytes, data: bytes | None, stat: bytes) -> bytes:
         """Encode, cache and return the getData reply for a childless, world-readable znode."""
         reply = data_reply(data, client_stat(stat, self._settings))

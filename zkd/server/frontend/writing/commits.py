@@ -144,7 +144,7 @@ class Commits:
         if self._replica.started:
             newest = self._from_peer.newest_tree_version
             self.apply_ready()
-            if self._replica.view.advance():
+            if self._replica.advance():
                 self._from_peer.tree_version = newest
                 self._unpin()
 

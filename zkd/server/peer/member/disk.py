@@ -28,6 +28,7 @@ from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.staged import StagedRows
 from zkd.telemetry import logs
+from zkd.tree import lookups
 from zkd.zab.inputs import TXN_ZXID, Appended, EpochsSaved, SnapshotInstalled, Truncated
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, StageTxns, Truncate
@@ -216,6 +217,8 @@ class Disk:
             tree = self._validator.tree
             assert tree is not None
             self._metrics.received(txns)
+            if self._validator.prefetcher.credit > 0:
+                self._validator.prefetch([lookups.of_txn(encoded) for _, encoded in txns])
             batch = []
             mismatches = tree.digest_mismatches
             for zxid, body in txns:

@@ -20,6 +20,7 @@ from zkd.config.reconfiguration import next_configuration
 from zkd.server.peer.member import local_clients
 from zkd.server.peer.primary import SUBMIT_BYTES, Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.tree import lookups
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
 from zkd.tree.stat import MZXID
@@ -271,6 +272,8 @@ class LeaderRole(Primary):
             return
         self._is_resuming = True
         room = self._service.room_bytes()
+        if self.validator.prefetcher.credit > 0:
+            self._prefetch(room)
         while asked and room > 0 and self._service.role is self:
             request = asked.popleft()
             size = _size_of(request)
@@ -287,6 +290,17 @@ class LeaderRole(Primary):
                     self.submit()
         self._is_resuming = False
         self._service.submit_paced()
+
+    def _prefetch(self, room: int) -> None:
+        """Prefetch for the queued requests of learners that fit into `room` bytes."""
+        writes: list[list[str]] = []
+        for request in self._asked:
+            if room <= 0:
+                break
+            room -= _size_of(request)
+            if isinstance(request, LearnerRequest):
+                writes.append(lookups.of_request(request.op, request.body))
+        self.validator.prefetch(writes)
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
         valid, old = self._sessions.revalidate(
