@@ -329,3 +329,9 @@ def test_peeking_finds_every_entry_and_moves_none() -> None:
     cache = filled(20)
     cache.add(request("/a"), created(1))
     assert (cache.peek(request("/a")), cache.peek("/not/in/the/cache")) == (created(1), None)
+
+
+def test_a_full_cache_admits_one_read_in_eight() -> None:
+    cache = filled(10, 10 * ENTRY + NODE_COST + 50)
+    assert all(cache.admits(50) for _ in range(8))
+    assert [count for count in range(16) if cache.admits(51)] == [7, 15]

@@ -409,3 +409,15 @@ def test_znodes_that_nobody_has_read_stay_out_of_the_cache() -> None:
         pass
     assert cache.bytes == 0
     check(view, disk.nodes, "/1")
+
+
+def test_a_pass_over_many_znodes_replaces_little_of_a_full_cache() -> None:
+    raw = bytes(52) + wire.int_(700) + bytes(12)
+    nodes: dict[str, Row] = {f"/{n}": (b"%0700d" % n, raw, None) for n in range(200)}
+    view = view_of(Disk(0, nodes), cache := Cache(100_000))
+    requests = {path: GET_DATA + path_record(path) for path in nodes}
+    for path, request in requests.items():
+        assert view.find(path, request) == wire.buffer(nodes[path][0]) + raw
+    is_cached = [cache.peek(request) is not None for request in requests.values()]
+    assert all(is_cached[20:100])
+    assert sum(is_cached[-80:]) == 10

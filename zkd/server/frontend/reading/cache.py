@@ -168,6 +168,11 @@ class Cache:
         if not self.is_table_full() or self._rarely():
             self.add(key, reply)
 
+    def admits(self, size: int) -> bool:
+        """Return whether to cache `size` bytes from the tree file. A full cache admits one read in
+        RARELY, because most znodes of a large tree would be evicted before their next read."""
+        return self.bytes + NODE_COST + size <= self.limit or self._rarely()
+
     def add(self, key: Any, entry: Any) -> None:
         """Add an entry for a key that has none. Older entries are evicted to make room."""
         if self.excluded and key in self.excluded:

@@ -174,8 +174,9 @@ class TreeView:
 
     def find(self, path: str, request: bytes = b"") -> bytes | Node:
         """Return the znode at `path` as a `Node`, whose `stat` is empty if the znode is missing, or
-        as the body of its getData reply if it is cached in that form. `request` is an optional
-        shortcut: the encoded getData for `path`, without a watch."""
+        as the body of its getData reply if it is cached in that form. `request` is the encoded
+        getData without a watch that asks for `path`, if any; a full cache may not keep its reply.
+        """
         self._read_paths[hash(path) & READ_SLOTS - 1] = 1
         node = self._changed.get(path)
         if node is not None:
@@ -193,8 +194,7 @@ class TreeView:
                 return self._keep_reply(path, request, cached.data, cached.stat)
             return cached
         if prepares:
-            request = request or GET_DATA + path_record(path)
-            reply: bytes | None = cache.get(request)
+            reply: bytes | None = cache.get(request or GET_DATA + path_record(path))
             if reply is not None and is_leaf(reply[-STAT_BYTES:]):
                 self.hits += 1
                 return reply
@@ -205,6 +205,8 @@ class TreeView:
             return ABSENT
         data, stat, acl = row
         if acl is None and prepares and is_leaf(stat):
+            if request and not cache.admits(len(request) + data_length(stat)):
+                return data_reply(data, client_stat(stat, self._settings))
             return self._keep_reply(path, request, data, stat)
         node = Node(stat, data, acl, 0)
         node.prepared = ALL_REPLIES  # replies may have outlasted an earlier entry of the node
