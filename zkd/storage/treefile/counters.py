@@ -19,10 +19,12 @@ ROOM = 64
 LOWEST = b"\0\0\0\1"
 """The value 1, big-endian. `TopCounters` ignores sequence counters (raw cversions) up to it."""
 SCAN_ROWS = 100
+_FROM_PLACE = "FROM node WHERE (parent, name) >= (?, ?) ORDER BY parent, name"
 SCAN = (
-    "SELECT parent, name, substr(stat, 37, 4) FROM node WHERE (parent, name) > (?, ?)"
-    " ORDER BY parent, name LIMIT ?"
+    f"SELECT * FROM (SELECT parent, name, substr(stat, 37, 4) AS counter {_FROM_PLACE} LIMIT ?)"
+    " WHERE counter > ?"
 )
+NEXT_PLACE = f"SELECT parent, name {_FROM_PLACE} LIMIT 1 OFFSET ?"
 
 
 class TopCounters:
@@ -86,15 +88,10 @@ class TopCounters:
     def scan(self, db: apsw.Connection) -> None:
         """Read the sequence counters of the next few znodes in the tree file."""
         assert self._place is not None
-        rows: list[Any] = db.execute(SCAN, (*self._place, SCAN_ROWS)).fetchall()
-        if self._place == ("", ""):
-            root: Any = db.execute(
-                "SELECT parent, name, substr(stat, 37, 4) FROM node WHERE parent = '' AND name = ''"
-            ).fetchall()
-            rows = root + rows
+        rows: list[Any] = db.execute(SCAN, (*self._place, SCAN_ROWS, self.floor)).fetchall()
         for parent, name, counter in rows:
             if counter > self.floor:
                 path = join(parent, name)
                 if path not in self._top:
                     self.note(path, counter)
-        self._place = tuple(rows[-1][:2]) if len(rows) >= SCAN_ROWS else None
+        self._place = db.execute(NEXT_PLACE, (*self._place, SCAN_ROWS)).get
