@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 from one_process import InOneProcess
+from test_request_model import World
 
 from tests.harness import wire
 from tests.unit.storage.cold_pages import ColdPages
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.reading import misses
+from zkd.server.frontend.reading import misses, reads
 from zkd.storage import database
 from zkd.storage.treefile.prefetch import CREDIT
 
@@ -124,3 +125,17 @@ def test_prefetching_ends_when_the_disk_is_no_longer_needed(front, pages):
     client.replies()
     assert client.ask(*get(5))[0] == 0
     assert not pages.asked
+
+
+def test_replies_and_events_are_those_of_the_model_if_reads_wait(begin, monkeypatch):
+    world = World(begin(frontends="2"), seed=3)
+    replica, chance = world.front.frontend.replica, world.chance
+    monkeypatch.setattr(reads, "SLICE_NAMES", 1)
+    for name, value in {"AHEAD": 2, "FETCHES_MAX": 3, "POLL_S": 0, "TURN_S": 0.01}.items():
+        monkeypatch.setattr(misses, name, value)
+    replica.prefetcher.credit = 1 << 30
+    replica.prefetcher.advance = lambda fetch: chance.random() < 0.4
+    replica.view.is_in_memory = lambda path, with_names: False
+    world.run(200)
+    for user in world.everyone:
+        world.verify(user)

@@ -26,7 +26,9 @@ monotonic: Final = time.monotonic
 AHEAD: Final = 32
 """The number of a connection's requests whose znodes are fetched together."""
 TURN_S: Final = 0.0005
-"""The time for fetches and their requests before other clients are served."""
+TURN_MAX_S: Final = 0.01
+"""The limits of the time for fetches and their requests before other clients are served. Within
+them, it is half of the time since the last poll, so that busy clients do not crowd misses out."""
 POLL_S: Final = 0.001
 """The pause between polls, which is the shortest that the event loop's timers have."""
 EAGER_S: Final = 0.0004
@@ -65,6 +67,7 @@ class Misses:
         self._unpolled = 0
         """The number of held connections that the present round of polls has not reached."""
         self._eager_until = 0.0
+        self._polled_at = 0.0
         self._is_polling = False
 
     def examine(self, client: ClientConnection, data: bytes, start: int) -> int:
@@ -105,13 +108,14 @@ class Misses:
         self._fetches += len(fetches)
         if not self._is_polling:
             self._is_polling = True
+            self._polled_at = now
             self._eager_until = now + EAGER_S
             self._loop.call_soon(self._poll)
 
     def _poll(self) -> None:
-        """Advance fetches for up to TURN_S, and resume the connections that have none left."""
+        """Advance fetches for one turn, and resume the connections that have none left."""
         now = monotonic()
-        until = now + TURN_S
+        until = now + min(max(TURN_S, (now - self._polled_at) / 2), TURN_MAX_S)
         self._unpolled = self._unpolled or len(self._held)
         while now < until:
             if self._queued and self._fetches < FETCHES_MAX:
@@ -122,6 +126,7 @@ class Misses:
             else:
                 break
             now = monotonic()
+        self._polled_at = now
         if not self._held and not self._queued:
             self._is_polling = False
         elif now >= until or now < self._eager_until:
