@@ -96,6 +96,7 @@ zkd/server/frontend/writing/to_peer.py
 zkd/server/frontend/writing/write_queue.py
 zkd/server/peer/backlog.py
 zkd/server/peer/frontends.py
+zkd/server/peer/gathering.py
 zkd/server/peer/growth.py
 zkd/server/peer/member/disk.py
 zkd/server/peer/member/driver.py

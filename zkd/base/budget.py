@@ -40,6 +40,8 @@ INTERIOR_PAGES: Final = Bound(1, MIB // 4)
 With more, a kept page could be missing from both SQLite's cache and the kernel's."""
 PREFETCHES: Final = Bound(1, MIB // 2)
 """The znodes that one process awaits from the disk, counted as a page each. Further ones wait."""
+GATHERED: Final = Bound(1, MIB // 32)
+"""The messages that the peer reads ahead, to prefetch for their writes. Further ones wait."""
 LOG_SLICE: Final = Bound(1, 2 * MIB)
 """The transactions of one query of the log. The reader gets the others from its next query."""
 NEW_TREE: Final = Bound(1, 32 * MIB)

@@ -6,6 +6,7 @@
     frontends       the front-ends, and the messages to them
     sessions        which connection owns each session, and when the session expires
     validator       the tree after the last transaction, against which requests are checked
+    gathering       prefetching for the requests of all waiting messages
     growth          the limit that the volumes put on the growth of that tree
     storage_link    the storage process, and the transactions that may have to be sent again
     role            what happens to a write. A server has one role at a time:

@@ -16,7 +16,6 @@ from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
 from zkd.server.peer.role import PeerRole
 from zkd.server.peer.sessions import Conn, FrontEndLink
-from zkd.tree import lookups
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.prepare import TRUSTED
 
@@ -82,8 +81,6 @@ class Primary(PeerRole):
         preparer = validator.preparer
         batch = validator.batch
         launch = link.launch
-        if validator.prefetcher.credit > 0:
-            validator.prefetch([lookups.of_request(one[2], one[3]) for one in items if one[2] > 0])
         for number, xid, op, payload in items:
             if op < 0 and op != Op.CLOSE_SESSION:
                 self.handle_connection(link, number, xid, op, payload)

@@ -11,6 +11,7 @@ from zkd.base.bus.polling import PollingReceiver
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.base.errors import Reason
 from zkd.base.system.cgroup import has_spare_core
+from zkd.server.peer.gathering import gather
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
 from zkd.server.peer.sessions import SessionTable
@@ -104,18 +105,25 @@ class PeerProcess:
         """Handle the message in `frame` and further waiting messages, and submit the batch. Return
         after TICK_S even under load, so that the front-ends' grants are renewed."""
         read = self.inbox.read
-        handlers, role, validator = self.handlers, self.role, self.validator
+        role, validator = self.role, self.validator
         until = monotonic() + TICK_S
         while frame:
             message = messages.decode(frame)
-            if type(message) is messages.RequestsMessage:
-                self._on_requests(message)
-                if len(validator.batch) >= SUBMIT_AT:
-                    role.submit()
+            if validator.prefetcher.credit > 0 and type(message) is messages.RequestsMessage:
+                for gathered in gather(message, read, validator):
+                    self._dispatch(gathered)
             else:
-                handlers[type(message)](message)
+                self._dispatch(message)
             frame = read() if monotonic() < until else b""
         role.submit()
+
+    def _dispatch(self, message: Any) -> None:
+        if type(message) is messages.RequestsMessage:
+            self._on_requests(message)
+            if len(self.validator.batch) >= SUBMIT_AT:
+                self.role.submit()
+        else:
+            self.handlers[type(message)](message)
 
     def _on_requests(self, message: messages.RequestsMessage) -> None:
         self.asked_ms = message.sent_ms

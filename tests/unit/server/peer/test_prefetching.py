@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 from member_support import Member
+from peer_support import FRONT_END
+from test_standalone import Server
 
 from tests.harness import wire
 from tests.unit.storage.cold_pages import ColdPages
@@ -14,6 +16,7 @@ from zkd.base.bus.txns import BODY, ZXID
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind
+from zkd.server.peer.gathering import GATHERED_BYTES, gather
 from zkd.storage.treefile.prefetch import CREDIT
 from zkd.tree import lookups
 
@@ -35,16 +38,32 @@ def write(member: Member) -> None:
     member.asks((5, 0, bus.NEW_SESSION, (10000, [])), *[(5, 1, *one) for one in WRITES])
 
 
-def test_a_leader_prefetches_what_is_not_in_memory(tmp_path: Path, pages: ColdPages) -> None:
-    member = Member(tmp_path)
-    member.lead()
-    member.parts.validator.prefetcher.credit = 1
-    write(member)
+def test_the_writes_of_waiting_messages_are_prefetched_together(tmp_path, pages) -> None:
+    server = Server(tmp_path)
+    server.begin()
+    server.session(5)
+    validator = server.peer.validator
+    first, second = (
+        bus.RequestsMessage(FRONT_END, 0, [(5, 1, Op.SET_DATA, wire.set_data(path, b"", -1))])
+        for path in ("/", "/zookeeper")
+    )
+    waiting = [second, bus.ConnClosedMessage(FRONT_END, 9)]
+    read = iter([*map(bus.encode, waiting), b""]).__next__
+    assert gather(first, read, validator) == [first, *waiting]
     assert pages.present
-    pages.present.clear()
-    member.asks(*[(5, 2, *one) for one in WRITES])
-    assert not pages.present
-    assert member.parts.validator.prefetcher.credit == CREDIT - len(WRITES)
+    assert len(gather(first, lambda: bus.encode(second), validator)) < GATHERED_BYTES
+
+
+def test_only_what_is_not_in_memory_is_prefetched(tmp_path: Path, pages: ColdPages) -> None:
+    server = Server(tmp_path)
+    server.begin()
+    server.peer.validator.prefetcher.credit = 1
+    server.session(5)
+    for is_missing in (True, False):
+        server.asks(*[(5, 2, *one) for one in WRITES])
+        assert bool(pages.present) == is_missing
+        pages.present.clear()
+    assert server.peer.validator.prefetcher.credit == CREDIT - len(WRITES)
 
 
 def test_a_leader_prefetches_for_its_learners(tmp_path: Path, pages: ColdPages) -> None:
@@ -59,7 +78,6 @@ def test_a_learner_prefetches_for_proposals(tmp_path_factory, pages: ColdPages) 
     leader, learner = (Member(tmp_path_factory.mktemp("member")) for _ in range(2))
     leader.lead()
     write(leader)
-    assert not pages.present, "no read has needed the disk"
     txns = leader.stores()
     learner.learn()
     learner.parts.validator.prefetcher.credit = 1

@@ -13,6 +13,7 @@ from zkd.base.bus import messages as bus
 from zkd.base.bus.messages import RequestsMessage, decode
 from zkd.base.bus.queries import AskMembers, unpack
 from zkd.base.system.parent import SupervisorGone
+from zkd.server.peer.gathering import gather
 from zkd.server.peer.member.claims import SessionClaims
 from zkd.server.peer.member.clickhouse import ClickHouseVoters
 from zkd.server.peer.member.configurations import Configurations
@@ -173,18 +174,18 @@ class MemberProcess:
 
     def _on_inbox(self) -> None:
         """Handle a limited number of waiting bus messages, and submit the resulting batch."""
-        inbox, handlers = self.inbox, self.handlers
+        inbox = self.inbox
         service, validator = self.service, self.validator
         began = monotonic()
         frame, left = inbox.recv(), MESSAGES_MAX
         while frame:
             message = decode(frame)
-            if type(message) is RequestsMessage:
-                self._on_requests(message)
-                if len(validator.batch) >= FULL_BATCH:
-                    service.submit()
+            prefetches = validator.prefetcher.credit > 0 and self.driver.leader() is not None
+            if prefetches and type(message) is RequestsMessage:
+                for gathered in gather(message, inbox.read, validator):
+                    self._dispatch(gathered)
             else:
-                handlers[type(message)](message)
+                self._dispatch(message)
             left -= 1
             if not left or monotonic() - began > MESSAGES_S:
                 self.loop.call_soon(self._on_inbox)
@@ -197,6 +198,14 @@ class MemberProcess:
         self.upkeep.schedule()
         now = monotonic()
         self.metrics.iterated(validator.zxid, self._asked_ms, began, validator.submitted_at, now)
+
+    def _dispatch(self, message: Any) -> None:
+        if type(message) is RequestsMessage:
+            self._on_requests(message)
+            if len(self.validator.batch) >= FULL_BATCH:
+                self.service.submit()
+        else:
+            self.handlers[type(message)](message)
 
     def _on_requests(self, message: RequestsMessage) -> None:
         self._asked_ms = message.sent_ms
