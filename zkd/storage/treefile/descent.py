@@ -89,10 +89,10 @@ class Descent:
             self._varint(page)  # the size of the key
             parent_at = self._at
             parent_at += self._varint(page)
-            name_at = parent_at + ((self._varint(page) - 13) >> 1)
+            name_at = parent_at + self._text_bytes(page)
             parent = page[parent_at:name_at]
             if parent == self._parent:
-                row_at = name_at + ((self._varint(page) - 13) >> 1)
+                row_at = name_at + self._text_bytes(page)
                 name = page[name_at:row_at]
                 if name == self._name:
                     self._row = _integer(page, row_at, page[self._at])
@@ -144,9 +144,13 @@ class Descent:
 
     def _open_cell(self, page: bytes, number: int, is_leaf: bool) -> int:
         """Return the offset of a cell, and continue to read after its child's page number."""
-        cell: int = read_i16_be(page, (8 if is_leaf else 12) + 2 * number)
+        cell = _short_at(page, (8 if is_leaf else 12) + 2 * number)
         self._at = cell if is_leaf else cell + 4
         return cell
+
+    def _text_bytes(self, page: bytes) -> int:
+        """Read a text's serial type, and return its length, which even damage leaves at least 0."""
+        return max(self._varint(page) - 13, 0) >> 1
 
     def _varint(self, page: bytes) -> int:
         at = self._at
@@ -166,7 +170,7 @@ def is_interior(page: bytes) -> bool:
 
 def _short_at(page: bytes, at: int) -> int:
     value: int = read_i16_be(page, at)
-    return value
+    return value & 0xFFFF
 
 
 def _page_at(page: bytes, at: int) -> int:
