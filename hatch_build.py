@@ -126,6 +126,7 @@ zkd/server/peer/wire/quorum_port.py
 zkd/server/storage/metrics.py
 zkd/server/storage/process.py
 zkd/server/storage/subscribers.py
+zkd/storage/treefile/btree.py
 zkd/storage/treefile/changes.py
 zkd/storage/treefile/counters.py
 zkd/storage/treefile/descent.py
@@ -138,6 +139,7 @@ zkd/storage/treefile/noderows.py
 zkd/storage/txnlog/replay.py
 zkd/storage/treefile/schedule.py
 zkd/storage/treefile/sums.py
+zkd/storage/treefile/tallies.py
 zkd/storage/treefile/writer.py
 zkd/tree/acl.py
 zkd/tree/state.py

@@ -46,6 +46,8 @@ LOG_SLICE: Final = Bound(1, 2 * MIB)
 """The transactions of one query of the log. The reader gets the others from its next query."""
 NEW_TREE: Final = Bound(1, 32 * MIB)
 """The pages of a tree file that is written from a snapshot. SQLite writes them out."""
+PAGE_RUN: Final = Bound(1, MIB // 4)
+"""The pages of a tree file that is being copied. They are written or sent before more are read."""
 
 REWRITE: Final = Bound(32, 32 * MIB)
 """The content of a database of release 1.1.0 or earlier that is rewritten in memory, so that its

@@ -84,6 +84,13 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
         yield running
 
 
+@pytest.fixture(name="by_pages")
+def _by_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Forbid the copy by rows, which would hide a wrong copy by pages."""
+    monkeypatch.setattr(ZkdFormat, "write", None)
+
+
+@pytest.mark.usefixtures("by_pages")
 def test_what_was_acknowledged_is_in_it(server: Server, tmp_path: Path) -> None:
     client = server.client()
     fill(client)
@@ -111,6 +118,7 @@ def test_what_was_acknowledged_is_in_it(server: Server, tmp_path: Path) -> None:
     source.close()
 
 
+@pytest.mark.usefixtures("by_pages")
 def test_snapshots_are_sound_while_the_server_writes(server: Server, tmp_path: Path) -> None:
     """Each is checked by its own digest and counts, and holds one prefix of the history."""
     client = server.client()

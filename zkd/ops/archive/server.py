@@ -6,7 +6,6 @@ It is read beside the server, without a lock.
 from __future__ import annotations
 
 import hashlib
-import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -25,20 +24,21 @@ from zkd.base.system.ownership import make_folder
 from zkd.config.omission import Omission
 from zkd.ops.archive.callers import Callers, journal_bytes, parse_journal
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
-from zkd.ops.archive.omitted_files import copy_without_values, stored_paths
+from zkd.ops.archive.omitted_files import stored_paths
 from zkd.ops.archive.omitting import without_values
 from zkd.ops.archive.packed_tree import packed_tree
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Keys, Timeline, ZxidSpan
+from zkd.ops.archive.tree_copy import copy_tree
 from zkd.storage import database, identity
 from zkd.storage.errors import LOG_DAMAGE, TreeDamaged
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.snapshots.snapshot import list_snapshots
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.reader import TreeReader, open_tree
-from zkd.storage.treefile.schema import put_meta
 from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.treefile.verification import PageProgress, quiet
 from zkd.storage.txnlog.damage import LogDamage, first_damage
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 from zkd.storage.txnlog.mark import marked_committed
@@ -308,6 +308,7 @@ class ServerTimeline(Timeline):
         watch: Callable[[int], None] | None = None,
         *,
         timeline: str | None = None,
+        progress: PageProgress = quiet,
     ) -> SnapshotFile:
         """Copy the server's tree into a store, at the zxid that its file has. `timeline`: the name
         of the timeline there, if it is not the server's.
@@ -318,35 +319,23 @@ class ServerTimeline(Timeline):
         if scratch is None:
             make_folder(self.store.path)
             with self.store.partial("tree") as partial:
-                return self.put_snapshot(store, partial, watch, timeline=timeline)
+                return self.put_snapshot(
+                    store, partial, watch, timeline=timeline, progress=progress
+                )
         try:
-            file = self._copy_tree(scratch, timeline or self.name)
+            file = self._copy_tree(scratch, timeline or self.name, progress)
             with scratch.open("rb") as plain:
                 store.put(file.name, _watched(packed_tree(plain), watch))
         finally:
             remove_tree(scratch)
         return file
 
-    def _copy_tree(self, copy: Path, timeline: str) -> SnapshotFile:
+    def _copy_tree(self, copy: Path, timeline: str, progress: PageProgress = quiet) -> SnapshotFile:
         """Copy the tree and verify the copy: a damaged snapshot would displace intact ones."""
         source = tree_path(self.data_dir, self.meta.generation)
         try:
             copy.parent.mkdir(mode=0o700, exist_ok=True)
-            remove_tree(copy)
-            os.close(os.open(copy, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
-            with closing(database.open_reader(source, CACHE_BYTES)) as db:
-                if self.omission:
-                    copy_without_values(db, copy, self.omission)
-                else:
-                    db.pragma("query_only", False)
-                    db.pragma("synchronous", "off")
-                    db.execute("VACUUM INTO ?", (str(copy),))
-            time_ms = now_ms()
-            with closing(apsw.Connection(str(copy))) as db:
-                db.pragma("synchronous", "off")
-                put_meta(db, {"taken_ms": time_ms, identity.META_KEY: self._ensemble.text()})
-            with closing(TreeReader(copy, cache_bytes=CACHE_BYTES, may_lack_values=True)) as tree:
-                tree.verify()
+            tree, time_ms = copy_tree(source, copy, self._ensemble, self.omission, progress)
         except TreeDamaged as error:
             raise TreeDamaged(error.what, str(source), error.mend, code=error.code) from error
         except (apsw.Error, OSError) as error:

@@ -20,8 +20,10 @@ from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup.catalog import Catalog
 from zkd.ops.backup.retention import base_of
+from zkd.storage.database import has_wal
 from zkd.storage.snapshots.renewal import related
 from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.verification import verify_pages
 from zkd.tree.settings import TreeSettings
 
 
@@ -103,8 +105,9 @@ def send_base(
     with tempfile.TemporaryDirectory(dir=scratch) as folder:
         try:
             path = write_tree_at(source, base.zxid, Path(folder), settings)
-            with closing(TreeReader(path)) as tree:
-                tree.verify()
+            if has_wal(path) or not verify_pages(path):
+                with closing(TreeReader(path)) as tree:
+                    tree.verify()
         except OperatorError:
             return None
         file = replace(base, timeline=stored.name)

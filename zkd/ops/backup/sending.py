@@ -453,7 +453,8 @@ class Sender:
             self._progress("snapshot", sent, max(sent, size))
 
         self._progress("snapshot", 0, size)
-        file = server.put_snapshot(catalog, scratch / "tree", watch, timeline=name)
+        copied = partial(self._progress, "copy")
+        file = server.put_snapshot(catalog, scratch / "tree", watch, timeline=name, progress=copied)
         self._progress("snapshot", size, size)
         return file
 

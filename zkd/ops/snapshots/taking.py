@@ -31,14 +31,17 @@ from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive.space import survey_of
+from zkd.ops.snapshots.by_pages import write_by_pages
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
+from zkd.plugins.formats import ZkdFormat
 from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
 from zkd.storage import database, identity
 from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
 from zkd.storage.space.rule import STEP_MIN, divide
 from zkd.storage.space.shrinking import FreePages
+from zkd.storage.treefile.copying import can_copy_pages
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
@@ -110,7 +113,7 @@ def take(
         )
         with contextlib.closing(tree):
             tree.ensemble = identity.read_or_empty(config.data_dir).text()
-            path, fresh = _write(config, form, tree, output)
+            path, fresh = _write(config, form, tree, output, progress)
     removed: tuple[Path, ...] = ()
     if output is None:
         if by_hand:
@@ -158,7 +161,7 @@ def _format(config: Config, name: str) -> SnapshotFormat:
 
 
 def _write(
-    config: Config, form: SnapshotFormat, tree: CurrentTree, output: Path | None
+    config: Config, form: SnapshotFormat, tree: CurrentTree, output: Path | None, progress: Progress
 ) -> tuple[Path, bool]:
     """Write, verify and publish a snapshot. Returns its path, and whether it is new."""
     path = output or config.data_dir / FOLDER / f"snapshot.{tree.zxid:x}{form.suffix}"
@@ -175,8 +178,10 @@ def _write(
             _require_room(config, form, tree)
         claim.enter_context(claimed(temporary))
         with _smoothly(temporary):
-            form.write(tree, temporary)
-        _verify(form, temporary, tree.zxid)
+            is_native = type(form) is ZkdFormat  # a plugin's subclass may write something else
+            if not (is_native and write_by_pages(tree, temporary, tree_settings(config), progress)):
+                form.write(tree, temporary)
+                _verify(form, temporary, tree.zxid)
         _publish(temporary, path)
     except (OperatorError, apsw.CorruptError):
         raise
@@ -214,7 +219,8 @@ def _require_room(config: Config, form: SnapshotFormat, tree: CurrentTree) -> No
     room = shares.snapshots + STEP_MIN
     size = 0 if form.suffix else tree.reader.data_bytes
     if form.name == DEFAULT_FORMAT:
-        size = FreePages(tree.reader.db).used
+        pages = FreePages(tree.reader.db)
+        size = pages.used + (pages.free if can_copy_pages(tree.reader) else 0)
     if shares.reserve and size > room:
         raise OperatorError(
             f"the snapshot cannot be written: it takes about {size} bytes, and with more than "

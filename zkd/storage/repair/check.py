@@ -8,8 +8,9 @@ digest. Memory does not grow with the tree.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ from zkd.storage.repair.agreement import (
 )
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import OMITTED
+from zkd.storage.treefile.verification import in_znodes, verify_pages
 from zkd.storage.txnlog.log import LogMeta, LogReader, follows
 from zkd.storage.txnlog.mark import MarkClaims, read_mark
 from zkd.tree import ephemeral, stat
@@ -310,6 +312,8 @@ def check_tree_file(
         return False
 
     try:
+        if contents and _has_intact_pages(reader, progress):
+            return []
         reader.db.set_progress_handler(still_working, STEPS_BETWEEN_REPORTS)
         texts = _structure(reader.db)
         reader.db.set_progress_handler(None)
@@ -320,6 +324,18 @@ def check_tree_file(
     finally:
         reader.close()
     return [FileFinding(where, text, code="tree_damaged") for text in texts]
+
+
+def _has_intact_pages(reader: TreeReader, progress: Progress) -> bool:
+    """Whether a tree file passes the quick verification, which is for files without a WAL."""
+    if database.wal_path(reader.path.resolve()).exists():
+        return False
+    count = reader.node_count - 1
+    with suppress(OSError):  # SQLite reports it too
+        if verify_pages(reader.path, in_znodes(partial(progress, "tree"), count)):
+            progress("tree", count, count)
+            return True
+    return False
 
 
 def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:

@@ -64,8 +64,8 @@ from zkd.storage.snapshots.renewal import (
     with_ended_sessions,
 )
 from zkd.storage.snapshots.retention import by_hand_mark
-from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related, restore_into
-from zkd.storage.treefile.generation import GenerationWriter, remove_tree
+from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related, restore_tree
+from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.treefile.writer import TreeWriter
@@ -379,9 +379,8 @@ class RestoreJob:
         """The new ensemble identity of the restored data, if it has been given one."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
-        with GenerationWriter(self.data_dir, number, tree_id, self.settings.tree) as writer:
-            restore_into(writer, self.reader, self.progress)
-        return writer.path
+        settings = self.settings.tree
+        return restore_tree(self.reader, self.data_dir, number, tree_id, settings, self.progress)
 
     # -- a new log -----------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import apsw
@@ -21,14 +22,16 @@ from zkd.storage import database, formats, identity
 from zkd.storage.apache import snapshot_file
 from zkd.storage.apache.conversion import write_tree_file
 from zkd.storage.apache.snappy import SnappyError
-from zkd.storage.files import TREE_FILE, find_log
+from zkd.storage.files import TREE_FILE, find_log, tree_path
 from zkd.storage.repair.check import Progress
 from zkd.storage.snapshots import recognition
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.snapshots.renewal import related
+from zkd.storage.treefile.copying import as_generation, copy_pages, finish_generation
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow, remove_tree
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import EMPTY_NODES, read_meta
+from zkd.storage.treefile.verification import in_znodes
 from zkd.storage.txnlog.log import LogReader
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
@@ -206,6 +209,30 @@ def _unpack(path: Path, plain: Path) -> None:
             "use another snapshot",
             code="snapshot_damaged",
         ) from e
+
+
+def restore_tree(
+    reader: TreeReader,
+    folder: Path,
+    generation: int,
+    tree_id: bytes,
+    settings: TreeSettings,
+    progress: Progress,
+) -> Path:
+    """Copy a snapshot to tree-`generation`.db of the log `tree_id`, and return the synced file."""
+    path = tree_path(folder, generation)
+    report = in_znodes(partial(progress, "copy"), reader.node_count)
+    remove_tree(path)
+    if verified := copy_pages(reader, path, as_generation(generation, tree_id, settings), report):
+        try:
+            finish_generation(path, verified, settings)
+        except BaseException:
+            remove_tree(path)
+            raise
+    else:
+        with GenerationWriter(folder, generation, tree_id, settings) as writer:
+            restore_into(writer, reader, progress)
+    return path
 
 
 def restore_into(

@@ -8,6 +8,8 @@ named.py             its rows with named fields, for code that serves no client 
 writer.py            flushes transactions, with changes.py, noderows.py and counters.py
 schedule.py          when a flush is due
 generation.py        writes a whole new tree
+copying.py           copies a whole tree page by page
+verification.py      verifies such a copy, with btree.py and tallies.py
 migration.py         copies a tree of an earlier format
 stored_settings.py   the server's settings in the `meta` table
 """

@@ -44,6 +44,14 @@ def remove_tree(path: Path) -> None:
         path.with_name(path.name + suffix).unlink(missing_ok=True)
 
 
+def sync_generation(path: Path) -> None:
+    """Sync a complete new tree file and its directory."""
+    failpoints.hit("generation.written")
+    sync_file(path)
+    sync_folder(path.parent)
+    failpoints.hit("generation.synced")
+
+
 def _batches(nodes: Iterable[NodeRow]) -> Iterator[list[NodeRow]]:
     """Yield the znodes in batches that end at BATCH znodes, or BATCH_BYTES of data and ACLs."""
     batch: list[NodeRow] = []
@@ -147,10 +155,7 @@ class GenerationWriter:
         )
         self.db.execute("COMMIT")
         self.db.close()
-        failpoints.hit("generation.written")
-        sync_file(self.path)
-        sync_folder(self.path.parent)
-        failpoints.hit("generation.synced")
+        sync_generation(self.path)
         return self.digest
 
     def _fresh_system_nodes(self) -> None:
