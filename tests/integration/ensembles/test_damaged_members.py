@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 
 import apsw
@@ -11,6 +12,7 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble, seen, wipe
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric, mode
+from zkd.storage.database import PAGE_BYTES
 from zkd.storage.treefile.reader import open_tree
 
 DAMAGE = "UPDATE node SET data = CAST('900' AS BLOB) WHERE name = 'balance'"
@@ -46,6 +48,20 @@ def replace(ensemble, sid):
     until(lambda: mode(server.port) in ("follower", "observer", "leader"))
     ensemble.all_serve()
     return seen(server.port)["/balance"].data
+
+
+@pytest.mark.slow("ensembles")
+def test_an_intact_leader_sends_its_pages_once() -> None:
+    with Ensemble(3) as ensemble:
+        create(ensemble, "/balance")
+        other = ensemble.leader() % 3 + 1
+        server = ensemble.servers[other]
+        server.stop()
+        before = len(server.log.read_text())
+        assert replace(ensemble, other) == b"100"
+        log = server.log.read_text()[before:]
+        (size,) = re.findall(r"snapshot.received .* size=(\d+)", log)
+        assert (log.count("by=SNAP"), int(size) > PAGE_BYTES) == (1, True)
 
 
 def test_a_leader_with_a_damaged_tree_hands_over() -> None:

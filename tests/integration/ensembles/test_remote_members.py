@@ -83,6 +83,15 @@ async def test_apache_zookeeper_in_another_region(kinds: str) -> None:
 
 @pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
+async def test_release_1_1_in_the_same_region_exchanges_no_pages(old: int, tmp_path: Path) -> None:
+    async with AsyncEnsemble("ZZZ") as members:
+        members.sources[old] = unpack_sources("887e1b07", tmp_path / "old")
+        await members.start_led_by(3)
+        await rejoins_under_load(members)
+
+
+@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
 @pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES.keys())
 async def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
     async with AsyncEnsemble("ZZZ", settings=APART) as members:

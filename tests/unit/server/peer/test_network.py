@@ -114,6 +114,28 @@ def test_a_learner_is_answered_over_its_own_connection(leading: Leading) -> None
     assert [lag.sid for lag in monitor.behind()] == [3]
 
 
+@pytest.mark.parametrize(("identity", "wants"), [(b"{}", True), (b"{}", False), (b"", True)])
+def test_a_leader_learns_whether_to_send_pages(
+    leading: Leading, identity: bytes, wants: bool
+) -> None:
+    upward = Learner(leading, "leader")
+    leading.links.wants_pages = wants
+    greeting = Kind.FOLLOWER_INFO, 0, LearnerInfo(2, identity=identity).encode(), None
+    leading.links.send_packets(o.SendPackets(leading.links.add(upward.link), (greeting,)))
+    accepted = Link(upward.link.loop, leading.links, where="two", learner_first=True)
+    accepted.data_received(upward._data)
+    assert accepted.allows_pages == (wants and bool(identity))
+
+
+def test_a_learner_that_verifies_pages_is_alive(leading: Leading) -> None:
+    two = Learner(leading, "two")
+    two.link.allows_pages = True
+    leading.links.on_learner(two.link)
+    leading.links.on_packets(two.link, [(Kind.SNAP_PROGRESS, 7, None, None)])
+    assert two.link.unfinished
+    assert not two.link.closed
+
+
 def test_a_connection_that_has_ended_is_nobodys(leading: Leading) -> None:
     network, two = leading.network, Learner(leading, "two")
     network.links.on_learner(two.link)

@@ -20,6 +20,7 @@ from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, encode
 from zkd.server.peer.wire.history import watch_backlog
 from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.link import Link
+from zkd.server.peer.wire.page_stream import asking_for_pages
 from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.telemetry.logs.format import stamp
 from zkd.zab import inputs as i
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 CLOSE_WITHIN_S: Final = 0.5
 """How long a stopping server waits for its learners to close their connections."""
 _SYNC_KINDS: Final = frozenset({Kind.DIFF, Kind.TRUNC, Kind.SNAP})
+_INFO_KINDS: Final = frozenset({Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO})
 _DIFF_KINDS: Final = frozenset({Kind.DIFF, Kind.TRUNC})
 
 
@@ -71,6 +73,9 @@ class QuorumLinks:
         self._last_number = 0
         self.role_number = 0
         """The number of roles that have ended, by which a task detects the end of its role."""
+        self.wants_pages = True
+        """Whether this learner asks for pages. After a failed snapshot it does not, because a
+        leader notices its own damage only when it reads znodes."""
         self._loss = ""
         self._observer_master = False
         self._unflushed: list[Link] = []
@@ -165,6 +170,11 @@ class QuorumLinks:
             packets = self._remote.received(link, packets)
             if not packets:
                 return
+        if link.allows_pages and packets[0][PACKET_KIND] == Kind.SNAP_PROGRESS:
+            link.progressed()
+            packets = [packet for packet in packets if packet[PACKET_KIND] != Kind.SNAP_PROGRESS]
+            if not packets:
+                return
         held = self._held.get(number)
         if held is not None:
             held.append(packets)
@@ -242,6 +252,11 @@ class QuorumLinks:
             self._metrics.diff(self.syncs_in_progress(Kind.DIFF))
         elif kind == Kind.PING and self._waits_at_relay(output.conn):
             self.by_number[output.conn].set_read_timeout(self._read_timeout_s)
+        elif kind in _INFO_KINDS and self.wants_pages and output.conn in self.by_number:
+            _, zxid, info, _ = first
+            self.by_number[output.conn].allows_pages = True
+            self._send((output.conn,), encode(kind, zxid, asking_for_pages(info)))
+            return
         elif kind in GREETINGS:
             link = self.by_number.get(output.conn)
             if link is not None and link in self._remote.opening:

@@ -217,6 +217,7 @@ class SyncTransfers:
                 self.receipts.clear()
         else:
             self.receipts.clear()
+        self._links.wants_pages = isinstance(outcome, i.SnapshotReceived)
         self._arriving = None
         held = [*self._links.release(conn), following]
         if role != self._links.role_number:

@@ -6,6 +6,7 @@
     quorum_port, link, link_writer        the leader's listener, and one connection to it
     history                               sending the log to a learner that is behind
     snapshots, snapshot_child             sending and receiving the whole tree
+    page_stream                           its form between zkd members of one region
     remote, resumable, compression        the additions for learners in another region
     sockets, admission, login             connecting and listening, TLS, SASL
     reachability                          asking the kernel whether the other side answers

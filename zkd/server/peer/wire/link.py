@@ -36,6 +36,7 @@ from zkd.server.peer.wire.link_writer import (
     Producer,
     plain_fileno,
 )
+from zkd.server.peer.wire.page_stream import asks_for_pages
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 from zkd.zab.faults import CLOSED, PEER_CLOSED
@@ -168,6 +169,8 @@ class Link(asyncio.Protocol):
         The core counts that as a sign of life, because a long transfer may exceed syncLimit."""
         self.snapshot_process: Any = None
         """The asyncio process that was started to encode a snapshot for this link, or None."""
+        self.allows_pages = False
+        """Whether the learner has asked for the tree file's pages, should it need a snapshot."""
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max
@@ -317,6 +320,8 @@ class Link(asyncio.Protocol):
         try:
             packets = self._decoder.feed(data)
             if packets and self._later_limit is not None:
+                _, _, greeting, _ = packets[0]
+                self.allows_pages = asks_for_pages(greeting)
                 packets += self._check_first(packets[0][PACKET_KIND], self._later_limit)
         except Malformed as e:
             self.abort(str(e))

@@ -8,6 +8,7 @@ a Unix socket. A server of an older release may start it, so this protocol must 
                 child: {"nodes": n, "bytes": n, "peak": its maximum memory in bytes}
     receiving   parent: {"rest": n}, the descriptor to read from, and n bytes already read from it
                 child: {"end": true} at the snapshot's end, only with `Job.drain`
+                child: {"verified": pages} repeatedly, only with `Job.pages`
                 child: {"nodes", "bytes", "peak", "digest", "rest": n}, n bytes after the snapshot
     on failure  child: {"error": [what, where, mend], "damaged": true if the tree file is damaged}
 
@@ -25,6 +26,8 @@ import resource
 import select
 import socket
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,21 +37,33 @@ import apsw
 
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute.codec import Malformed
+from zkd.base.system.files import sync_file
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.base.units import WAIT_MAX_S
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
-from zkd.storage.apache.conversion import read_stream, write_stream
+from zkd.server.peer.wire.page_stream import MAGIC, WHERE, decode_runs, encode_runs
+from zkd.storage.apache.conversion import StreamEnd, read_stream, write_stream
 from zkd.storage.apache.snapshot_file import CHUNK, FormatError, Readable, Writable
 from zkd.storage.database import is_full
 from zkd.storage.errors import MEND_NO_ROOM, MEND_READ, TreeDamaged
-from zkd.storage.files import LOG_NAME
-from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.files import LOG_NAME, tree_path
+from zkd.storage.treefile.copying import (
+    as_generation,
+    can_copy_pages,
+    finish_copy,
+    finish_generation,
+    read_runs,
+    write_runs,
+)
+from zkd.storage.treefile.generation import GenerationWriter, remove_tree
 from zkd.storage.treefile.reader import open_tree
-from zkd.storage.txnlog.log import LogReader
+from zkd.storage.txnlog.log import LogMeta, LogReader
 from zkd.tree.settings import TreeSettings
 
 CACHE_BYTES = 8 << 20
 LINE_MAX = 64 << 10
+REPORT_S = 0.25
+"""The interval between the reports that keep the leader waiting while pages are verified."""
 
 
 @dataclass(frozen=True)
@@ -71,6 +86,8 @@ class Job:
     framed: bool = False
     """Whether the snapshot is in checksummed frames, the format used between regions."""
     compress: bool = False
+    pages: bool = False
+    """Whether the learner has asked for the tree file's pages (page_stream.py)."""
 
 
 class Descriptor:
@@ -92,8 +109,7 @@ class Descriptor:
     def read(self, size: int, /) -> bytes:
         """Return the next bytes; b"" at the end."""
         if self._before:
-            data, self._before = self._before, b""
-            return data
+            return self.take_unread()
         while True:
             self._wait(select.POLLIN)
             try:
@@ -102,6 +118,29 @@ class Descriptor:
                 continue
             except OSError as e:
                 raise _ended(e) from e
+
+    def take(self, size: int) -> bytes:
+        """Return exactly `size` bytes. Raises OperatorError at the end."""
+        parts = []
+        while size:
+            if not (part := self.read(size)):
+                raise OperatorError("unexpected end of file", WHERE, code="truncated")
+            part, self._before = part[:size], part[size:]
+            parts.append(part)
+            size -= len(part)
+            self.moved += len(part)
+        return b"".join(parts)
+
+    def skip(self, prefix: bytes) -> bool:
+        """Consume `prefix` if it comes next, and return whether it did."""
+        if (found := self.take(len(prefix))) != prefix:
+            self._before = found + self._before
+        return found == prefix
+
+    def take_unread(self) -> bytes:
+        """Return the bytes that the parent has read ahead, and that nobody has consumed."""
+        unread, self._before = self._before, b""
+        return unread
 
     def write(self, data: bytes, /) -> None:
         view = memoryview(data)
@@ -211,7 +250,12 @@ def send(job: Job, control: Control) -> None:
         _, fd, _ = control.receive()
         out = Descriptor(fd, job.stall_s)
         frames = FrameWriter(out, reader.zxid, compress=job.compress) if job.framed else None
-        nodes = write_stream(frames or out, reader)
+        if job.pages and can_copy_pages(reader):
+            nodes = reader.node_count - 1
+            for piece in encode_runs(read_runs(reader)):
+                out.write(piece)
+        else:
+            nodes = write_stream(frames or out, reader)
         if frames is not None:
             frames.seal()
         os.close(fd)
@@ -229,26 +273,71 @@ def receive(job: Job, control: Control) -> None:
             raise SupervisorGone
         before += part
     file = Descriptor(fd, job.stall_s, before)
+    store = _store_pages if job.pages and file.skip(MAGIC) else _store_rows
+    end, digest = store(job, control, file, meta)
+    sizes = {"nodes": end.nodes, "bytes": end.size, "peak": _peak()}
+    control.send(end.rest, digest=digest, rest=len(end.rest), **sizes)
+
+
+def _store_rows(
+    job: Job, control: Control, file: Descriptor, meta: LogMeta
+) -> tuple[StreamEnd, int]:
+    """Store a snapshot in Apache ZooKeeper's format, and return its end and its digest."""
     settings = TreeSettings(**(job.settings or {}))
-    writer = GenerationWriter(Path(job.data_dir), meta.generation + 1, meta.id, settings)
-    try:
+    with GenerationWriter(Path(job.data_dir), meta.generation + 1, meta.id, settings) as writer:
         frames = FrameReader(file, job.zxid) if job.framed else None
         end = read_stream(frames or file, writer, limit=job.limit)
         rest = end.rest
         if frames is not None:
             frames.verify(rest)
             rest = b""
-        if job.drain:
-            control.send(end=True)
-            while part := file.read(1 << 16):
-                rest += part
-        os.close(fd)
-        digest = writer.finish(job.zxid)
+        rest += _stop_reading(job, control, file)
+        return StreamEnd(end.nodes, end.size, rest), writer.finish(job.zxid)
+
+
+def _store_pages(
+    job: Job, control: Control, file: Descriptor, meta: LogMeta
+) -> tuple[StreamEnd, int]:
+    """Store and verify a snapshot of pages, and return its end and its digest."""
+    settings = TreeSettings(**(job.settings or {}))
+    path = tree_path(Path(job.data_dir), meta.generation + 1)
+    report_at = 0.0
+
+    def report(done: int, _total: int) -> None:
+        nonlocal report_at
+        if time.monotonic() >= report_at:
+            report_at = time.monotonic() + REPORT_S
+            control.send(verified=done)
+
+    remove_tree(path)
+    try:
+        write_runs(path, decode_runs(file.take))
+        rest = _stop_reading(job, control, file)
+        with ThreadPoolExecutor(1) as pool:
+            syncing = pool.submit(sync_file, path)  # the disk works during the verification
+            tree = finish_copy(path, as_generation(meta.generation + 1, meta.id, settings), report)
+        syncing.result()
+        if tree is None or tree.zxid != job.zxid:
+            raise OperatorError("its pages are damaged", WHERE, code="snapshot_damaged")
+        if tree.longest > job.limit:
+            what = f"a znode has {tree.longest} bytes, and jute.maxbuffer allows {job.limit}"
+            raise OperatorError(what, WHERE, code="file_damaged")
+        finish_generation(path, tree, settings)
     except BaseException:
-        writer.abandon()
+        remove_tree(path)
         raise
-    sizes = {"nodes": end.nodes, "bytes": end.size, "peak": _peak()}
-    control.send(rest, digest=digest, rest=len(rest), **sizes)
+    return StreamEnd(tree.znodes, file.moved, rest), tree.digest
+
+
+def _stop_reading(job: Job, control: Control, file: Descriptor) -> bytes:
+    """Close the descriptor at a snapshot's end, and return the later bytes that are in transit."""
+    rest = file.take_unread()
+    if job.drain:
+        control.send(end=True)
+        while part := file.read(1 << 16):
+            rest += part
+    os.close(file.fd)
+    return rest
 
 
 def _peak() -> int:

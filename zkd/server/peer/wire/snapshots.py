@@ -93,7 +93,7 @@ class ReceivedTree(NamedTuple):
 async def send_snapshot(link: Link, settings: SnapshotSettings) -> int:
     """Queue SNAP and a snapshot of the tree file, ahead of later packets, and return its zxid.
     Raises OperatorError or OSError if the tree cannot be read. A later error ends the link."""
-    child, held = await SnapshotChild.sender(link, settings)
+    child, held = await SnapshotChild.sender(link, settings, pages=link.allows_pages)
     stream = _Stream(child, link, held.zxid)
     link.ended.add_done_callback(stream.link_ended)
     link.send(encode(Kind.SNAP, held.zxid))
@@ -140,7 +140,9 @@ async def receive_snapshot(link: Link, zxid: int, settings: SnapshotSettings) ->
     generation = generation_of(settings.log_dir) + 1
     child: SnapshotChild | None = None
     try:
-        child = started = await SnapshotChild.receiver(zxid, settings, drain=drain)
+        child = started = await SnapshotChild.receiver(
+            zxid, settings, drain=drain, pages=link.allows_pages
+        )
         if link.closed:
             raise ConnectionError(link.reason)
         link.ended.add_done_callback(lambda _: started.kill())
@@ -173,7 +175,13 @@ async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any]
     child.send_fd(fd, rest=len(before))
     if before:
         await child.loop.sock_sendall(child.control, before)
-    result = await child.receive()
+    return await _stored(link, child)
+
+
+async def _stored(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
+    """Return the last report of `child`, and its bytes. Tell the leader of any progress before."""
+    while "verified" in (result := await child.receive()):
+        link.send(encode(Kind.SNAP_PROGRESS, result["verified"]))
     return result, await child.take(result["rest"])
 
 
@@ -208,8 +216,8 @@ async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], b
             over = True
             link.pause_stream(True)
             more.set()
-            result = await child.receive()
-            return result, await child.take(result["rest"]) + b"".join(arrived)
+            result, rest = await _stored(link, child)
+            return result, rest + b"".join(arrived)
         finally:
             pumping.cancel()
             await asyncio.gather(pumping, return_exceptions=True)
@@ -248,13 +256,13 @@ class SnapshotChild:
 
     @classmethod
     async def receiver(
-        cls, zxid: int, settings: SnapshotSettings, *, drain: bool = False, framed: bool = False
+        cls, zxid: int, settings: SnapshotSettings, *, framed: bool = False, **options: bool
     ) -> SnapshotChild:
         """Start a process that stores a snapshot; the caller gives it a descriptor and stops it.
-        `drain`: read on to EOF. `framed`: the format between regions, with no stall timeout."""
+        `framed` (between regions, with no stall timeout) and `options` are fields of its `Job`."""
         job = {"zxid": zxid, "limit": settings.limit, "settings": asdict(settings.tree)}
         stall_s = None if framed else settings.stall_s
-        return await cls._start(False, settings, stall_s, drain=drain, framed=framed, **job)
+        return await cls._start(False, settings, stall_s, framed=framed, **job, **options)
 
     @classmethod
     async def _start(

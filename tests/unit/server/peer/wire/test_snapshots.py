@@ -5,22 +5,27 @@ from __future__ import annotations
 import asyncio
 import io
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from net_support import AFTER, TREE, ZXID, OnLoop, Pair, children, contents, engine_of, run, until
 
 from tests.harness.data_files import new_generation
+from tests.harness.errors import raises
+from tests.harness.variants import slow
 from tests.harness.waiting import quickest
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link_writer import LinkWriter
+from zkd.server.peer.wire.page_stream import encode_runs
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
 from zkd.storage.apache.conversion import write_stream
 from zkd.storage.repair.check import check
+from zkd.storage.treefile.copying import read_runs
 from zkd.storage.treefile.reader import open_tree
 
 pytestmark = pytest.mark.heavy
@@ -49,11 +54,18 @@ def stream_of(folder: Path) -> bytes:
     return out.getvalue()
 
 
+def pages_of(folder: Path) -> bytes:
+    with closing(open_tree(folder, folder, cache_bytes=1 << 20)) as reader:
+        return b"".join(encode_runs(read_runs(reader)))
+
+
+@pytest.mark.parametrize("pages", [False, True])
 @pytest.mark.parametrize("secure", [False, True])
 def test_a_tree_arrives_whole_and_packets_go_on(
     on_loop: OnLoop,
     tmp_path: Path,
     secure: bool,
+    pages: bool,
     tls: sockets.Security,
 ) -> None:
     leader = filled(tmp_path / "leader")
@@ -64,6 +76,7 @@ def test_a_tree_arrives_whole_and_packets_go_on(
     async def work() -> None:
         async with Pair(settings, settings) as pair:
             pair.leader.set_read_timeout(30)
+            pair.leader.allows_pages, pair.learner.allows_pages = pages, True
             assert await send_snapshot(pair.leader, SnapshotSettings(leader, leader)) == ZXID
             for zxid in range(ZXID + 1, ZXID + 400):
                 pair.leader.send(encode(Kind.PROPOSAL, zxid, b"x" * 500))
@@ -74,14 +87,16 @@ def test_a_tree_arrives_whole_and_packets_go_on(
                 pair.learner, ZXID, SnapshotSettings(learner, learner, TREE)
             )
             assert (got.zxid, got.generation, got.totals.nodes) == (ZXID, 2, COUNT + 4)
-            assert got.totals.size == len(stream_of(leader))
+            assert got.totals.size == len((pages_of if pages else stream_of)(leader))
             await until(lambda: len(pair.at_learner.packets) == 401)
             assert pair.at_learner.packets[-1][0] == Kind.NEW_LEADER
             await until(lambda: pair.leader.writer.queued_bytes == 0)
             engine.switch_generation(ZXID, (4, 4))
             assert engine.tree.digest == got.digest
             pair.learner.send(encode(Kind.ACK, 4 << 32))
-            await until(lambda: len(pair.at_leader.packets) == 2)
+            await until(lambda: pair.at_leader.packets[-1][0] == Kind.ACK)
+            between = {packet[0] for packet in pair.at_leader.packets[1:-1]}
+            assert between == ({Kind.SNAP_PROGRESS} if pages else set())
         assert children() == []
 
     on_loop(work())
@@ -164,6 +179,40 @@ def test_a_bad_or_cut_stream_leaves_everything_as_it_was(
     on_loop(work())
     assert sorted(path.name for path in learner.iterdir()) == files
     assert contents(learner) == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "zxid", "limit", "why"),
+    [
+        (lambda s: s.replace(b"4242", b"4243"), ZXID, 1000, "snapshot_damaged"),
+        slow(lambda s: s, ZXID + 1, 1000, "snapshot_damaged"),
+        slow(lambda s: s, ZXID, 99, "file_damaged"),
+        (lambda s: s[:4] + b"\x7f" + s[5:], ZXID, 1000, "file_damaged"),
+        slow(lambda s: s[:-1], ZXID, 1000, "timeout"),
+    ],
+)
+def test_bad_pages_leave_no_file(
+    on_loop: OnLoop,
+    tmp_path: Path,
+    damage: Callable[[bytes], bytes],
+    zxid: int,
+    limit: int,
+    why: str,
+) -> None:
+    stream = damage(pages_of(filled(tmp_path / "leader", 100)))
+    learner = filled(tmp_path / "learner", 10)
+    settings = SnapshotSettings(learner, learner, TREE, limit, stall_s=0.3)
+
+    async def work() -> None:
+        async with Pair() as pair:
+            pair.learner.allows_pages = True
+            pair.leader.send(encode(Kind.SNAP, zxid) + stream)
+            await until(lambda: pair.at_learner.packets)
+            with raises(why):
+                await receive_snapshot(pair.learner, zxid, settings)
+
+    on_loop(work())
+    assert [path.name for path in learner.glob("tree-*.db")] == ["tree-2.db"]
 
 
 def test_a_leader_that_goes_away_is_noticed(on_loop: OnLoop, tmp_path: Path) -> None:
