@@ -33,6 +33,7 @@ def _pages(front: InOneProcess, monkeypatch: pytest.MonkeyPatch) -> ColdPages:
     database.checkpoint(peer.engine.tree.db)
     front.client().ask(*ROOT)
     monkeypatch.setattr(misses, "PATIENCE_S", 1000.0)
+    monkeypatch.setattr("zkd.storage.treefile.reader.SLOW_S", float("inf"))
     pages = ColdPages(monkeypatch)
     replica.prefetcher.fetch_all(["/"])
     return pages
@@ -93,6 +94,28 @@ def test_connections_beyond_the_bound_wait_for_their_turn(front, pages, monkeypa
         client.connection.close("gone")
     finish(front, pages)
     assert [client.codes() for client in clients] == [[(1, 0)]] * 4
+
+
+def test_a_long_pipeline_does_not_keep_the_room_for_fetches(front, pages, clock, monkeypatch):
+    monkeypatch.setattr(misses, "FETCHES_MAX", 1)
+    monkeypatch.setattr(misses, "AHEAD", 1)
+    busy, other = front.client(), front.client()
+    busy.batch(*map(get, range(10, 30)))
+    other.batch(get(5))
+    front.until(lambda: pages.deliver() or other.replies())
+    assert busy.xids() == [1]
+
+
+@pytest.mark.parametrize("data", [b"", b"x"])
+def test_a_sampled_read_that_is_not_cached_is_one_miss(front, data):
+    peer, replica = front.peer, front.frontend.replica
+    peer.prepare([(0, 1, Op.CREATE, wire.create("/5", data, wire.OPEN, 0))])
+    peer.store(flush=True)
+    peer.begin_again()
+    replica.cache.admits = lambda size: False
+    assert front.client().ask(*get(5))[0] == 0
+    assert front.frontend.reporters.request_metrics._sampled == ("/5", 70 + len(data))
+    assert (replica.view.misses, replica.cache.bytes) == (1, 0)
 
 
 def test_a_read_is_answered_although_its_page_never_arrives(front, pages, monkeypatch):

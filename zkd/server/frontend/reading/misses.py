@@ -64,6 +64,8 @@ class Misses:
         """The number of fetches in progress."""
         self._queued: deque[ClientConnection] = deque()
         """The connections that wait until there are fewer than FETCHES_MAX."""
+        self._is_dequeuing = False
+        """Whether the oldest of them is being resumed. No other connection may overtake them."""
         self._unpolled = 0
         """The number of held connections that the present round of polls has not reached."""
         self._eager_until = 0.0
@@ -89,7 +91,7 @@ class Misses:
                 lists = op in LISTINGS
                 if replica.view.is_in_memory(path, lists):
                     continue
-                if self._fetches >= FETCHES_MAX:
+                if self._fetches >= FETCHES_MAX or (self._queued and not self._is_dequeuing):
                     client.hold()
                     self._queued.append(client)
                     return 0
@@ -119,7 +121,9 @@ class Misses:
         self._unpolled = self._unpolled or len(self._held)
         while now < until:
             if self._queued and self._fetches < FETCHES_MAX:
+                self._is_dequeuing = True
                 self._resume(self._queued.popleft())
+                self._is_dequeuing = False
             elif self._unpolled:
                 self._unpolled -= 1
                 self._advance(self._held.popleft(), now)

@@ -271,10 +271,14 @@ class TreeView:
         """Return the cached, encoded names of a node's children, or None: then use `listing`."""
         return self._lists.get(path)
 
+    def stat(self, path: str) -> bytes:
+        """Return a znode's raw stat, which is empty if it is missing. The cache is not used."""
+        node = self._changed.get(path)
+        return self.reader.stat(path) if node is None else node.stat
+
     def data_bytes(self, path: str) -> int:
         """Return the length of a znode's data without loading the data."""
-        node = self._changed.get(path)
-        stat = self.reader.stat(path) if node is None else node.stat
+        stat = self.stat(path)
         return data_length(stat) if stat else 0
 
     def listing_bytes(self, path: str, count: int) -> int:

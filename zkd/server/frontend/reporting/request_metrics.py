@@ -38,7 +38,7 @@ from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.shares import Pace, Shares, path_pick
 from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
 from zkd.tree.errors import ClientRefusal
-from zkd.tree.stat import STAT_BYTES
+from zkd.tree.stat import STAT_BYTES, data_length
 
 NEVER: Final = 1 << 60
 LAST_MAX: Final = 200
@@ -404,8 +404,9 @@ class RequestMetrics:
         """Return the size of a read's result, as `DataTree.updateReadStat` counts it."""
         view = self._replica.view
         try:
-            if may_wait and op == Op.GET_DATA and (length := view.data_bytes(path)):
-                return len(path) + STAT_BYTES + length
+            if op == Op.GET_DATA and (may_wait or not view.is_in_memory(path, False)):
+                stat = view.stat(path)  # `get` would count a miss, and cache the data
+                return len(path) + STAT_BYTES + data_length(stat) if stat else 0
             node = view.get(path)
         except ClientRefusal:
             return 0
