@@ -330,7 +330,7 @@ def test_older_spellings_are_hidden_and_documented(capsys) -> None:
 def test_help_fits_80_columns(capsys, monkeypatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     # click keeps a command's first help option, which lacks -h if a test has called it directly.
-    for command in EVERYTHING.values():
+    for command in (zkd, *EVERYTHING.values()):
         monkeypatch.setattr(command, "_help_option", None, raising=False)
     long = []
     for name in ("", *EVERYTHING):
