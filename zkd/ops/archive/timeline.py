@@ -165,7 +165,8 @@ class Timeline:
                 return
             try:
                 segment: Segment | None = None
-                if after <= file.after and file.last <= upto and self._lacks(file, keys):
+                # A server fills a gap from its log, which may add keys for this file.
+                if after == file.after and file.last <= upto and self._lacks(file, keys):
                     segment = Segment.skipped(file)
                 elif file.last > after:
                     segment = self.read(file).part(after, upto)

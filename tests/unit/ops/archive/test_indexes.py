@@ -63,6 +63,10 @@ def bodies() -> list[bytes]:
         (1, (Op.DELETE, rec.DeleteTxn("/a/b/c"))),
         (1, (Op.ERROR, rec.ErrorTxn(-101))),
     ]
+    return encoded(steps)
+
+
+def encoded(steps) -> list[bytes]:
     return [
         txn.encode(txn.TxnHeader(session, 1, zxid, 1000 * zxid, op), record)
         for zxid, (session, (op, record)) in enumerate(steps, 1)
@@ -193,3 +197,39 @@ def test_the_bits_of_a_stored_filter_never_change() -> None:
         filter_of(b"".join(some), list(map(len, some))).hex()
         == "403c0010000049180012e1002000404000810000108a0000020a040040002000"
     )
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_an_ancestor_that_was_ephemeral_ends_with_its_session(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_snapshot: bool
+) -> None:
+    steps = [
+        *((-2, create(path, ephemeral=True)) for path in ("/a", "/x", "/y", "/z")),
+        (-2, (Op.CLOSE_SESSION, None)),
+        (1, create("/a", b"persistent")),
+        (1, create("/a/b")),
+    ]
+    monkeypatch.setattr(timeline, "FILTERED_BYTES", 0)
+    store = FolderStore(tmp_path)
+    for after, body in enumerate(encoded(steps)):
+        timeline.put_segment(store, NAME, Segment.of(after, [body]))
+    if has_snapshot:
+        only = timeline.timelines(store)[0]
+        put_tree(tmp_path, write_tree_at(only, BASE, tmp_path, TreeSettings()))
+    assert rows_at(tmp_path, 7, "/a/b", "/a") == rows_at(tmp_path, 7, "/", "/a")
+
+
+def test_an_ephemeral_from_the_log_ends_in_the_file_after_a_gap(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    logged = encoded([(2, create("/a", ephemeral=True)), (2, (Op.CLOSE_SESSION, None))])
+    machine = Machine(tmp_path / "data", tmp_path / "to").install(EMPTY, named(1))
+    with machine._log() as log:
+        log.append(list(enumerate(logged, 1)))
+    monkeypatch.setattr(timeline, "FILTERED_BYTES", 0)
+    with closing(ServerTimeline(machine.data, machine.data)) as present:
+        present.store.path.mkdir()
+        timeline.put_segment(present.store, present.name, Segment.of(1, logged[1:]))
+        present.list_again(present.store.names())
+        with past_tree(Point(present, 2), "/a", lambda *_: None) as tree:
+            assert tree.node("/a") is None
