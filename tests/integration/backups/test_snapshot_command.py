@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import subprocess
@@ -20,6 +21,7 @@ from tests.harness.plugins import plugins as plugins
 from zkd import config as configuration
 from zkd.cli import main, snapshot
 from zkd.config import Config
+from zkd.ops.snapshots import taking
 from zkd.ops.snapshots.taking import Taken
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.plugins.formats import ZkdFormat
@@ -460,3 +462,29 @@ def test_plugins_without_a_configuration(capsys: pytest.CaptureFixture[str]) -> 
     printed = capsys.readouterr().out
     assert "snapshot.zkd" in printed
     assert "refused" not in printed
+
+
+@pytest.mark.usefixtures("by_pages")
+@pytest.mark.parametrize("link", [os.link, os.symlink])
+def test_a_leftover_link_is_not_written_through(server: Server, tmp_path: Path, link: Any) -> None:
+    older = tmp_path / "older"
+    older.write_bytes(b"kept")
+    link(older, tmp_path / f"new-{os.getpid()}{taking.TEMPORARY}")
+    assert contents(take(server, tmp_path / "new").path)
+    assert older.read_bytes() == b"kept"
+
+
+def test_a_failed_background_sync_leaves_no_snapshot(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failed = threading.Event()
+
+    def fail(_: Path) -> None:
+        failed.set()
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(taking, "sync_file", fail)
+    monkeypatch.setattr("zkd.ops.snapshots.by_pages.sync_file", lambda _: failed.wait(30))
+    with raises("disk_full"):
+        take(server, tmp_path / "new")
+    assert list(tmp_path.glob("new*")) == []

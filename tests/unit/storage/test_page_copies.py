@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,7 +17,8 @@ from zkd.storage.database import PAGE_BYTES
 from zkd.storage.repair import check
 from zkd.storage.snapshots.snapshot import restore_tree
 from zkd.storage.treefile import schema, sums
-from zkd.storage.treefile.copying import can_copy_pages, copy_pages
+from zkd.storage.treefile.btree import REPORT_PAGES
+from zkd.storage.treefile.copying import as_generation, can_copy_pages, copy_pages, finish_copy
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.verification import verify_pages
@@ -216,3 +218,24 @@ def test_a_restored_copy_has_a_digest_and_nothing_of_the_other_server(
     with closing(TreeReader(copy)) as reader:
         assert (reader.id, reader.generation) == (b"i" * 16, 2)
         assert {"log_dir", "based"}.isdisjoint(schema.read_meta(reader.db))
+
+
+def test_progress_is_reported_while_free_pages_are_cut_off(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        schema.put_meta(db, {"x": bytes(3 * REPORT_PAGES * PAGE_BYTES)})
+        db.execute("DELETE FROM meta WHERE key = 'x'")
+    sizes: list[int] = []
+    assert finish_copy(tree, lambda db: None, lambda *_: sizes.append(tree.stat().st_size))
+    assert sum(size > sizes[-1] for size in sizes) >= 3
+
+
+def test_a_copy_does_not_hold_all_ttl_znodes_in_memory(tmp_path: Path) -> None:
+    owners = ttl_owner(5), -5 << 56
+    tree = written(tmp_path, (node(f"/{n:0500}", owner=owners[n % 2]) for n in range(2000)))
+    with closing(apsw.Connection(str(tree))) as db, db:
+        tracemalloc.start()
+        try:
+            as_generation(2, bytes(16), TreeSettings())(db)
+            assert tracemalloc.get_traced_memory()[1] < 200_000
+        finally:
+            tracemalloc.stop()

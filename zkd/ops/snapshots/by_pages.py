@@ -12,6 +12,7 @@ from zkd.plugins.trees import CurrentTree, Progress
 from zkd.storage.identity import META_KEY
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.copying import copy_pages, replace_owner
+from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.stored_settings import settle_owners
 from zkd.storage.treefile.verification import in_znodes
 from zkd.tree import ephemeral, stat
@@ -48,6 +49,7 @@ def write_by_pages(
         )
 
     count = tree.node_count
+    remove_tree(path)  # a killed process may have left a link to its finished snapshot
     if not copy_pages(tree.reader, path, edit, in_znodes(progress, count)):
         return False
     sync_file(path)

@@ -12,6 +12,7 @@ has an empty file `.NAME.by-hand` beside it: it is removed later
 from __future__ import annotations
 
 import contextlib
+import errno
 import glob
 import os
 import re
@@ -365,14 +366,18 @@ def remove_interrupted(folder: Path) -> None:
 @contextlib.contextmanager
 def _smoothly(path: Path) -> Iterator[None]:
     """Sync the file at intervals within the block, because one large fsync at the end would delay
-    the server's syncs."""
+    the server's syncs. Raises the OSError of a lost write, which no later fsync would report."""
     over = threading.Event()
+    losses: list[OSError] = []
 
     def sync() -> None:
-        while not over.wait(SYNC_EVERY_S):
+        while not (losses or over.wait(SYNC_EVERY_S)):
             for part in _parts(path):
-                with contextlib.suppress(OSError):
+                try:
                     sync_file(part)
+                except OSError as error:
+                    if error.errno == errno.EIO or database.is_full(error):
+                        losses.append(error)
 
     thread = threading.Thread(target=sync, daemon=True)
     thread.start()
@@ -381,3 +386,5 @@ def _smoothly(path: Path) -> Iterator[None]:
     finally:
         over.set()
         thread.join()
+    if losses:
+        raise losses[0]

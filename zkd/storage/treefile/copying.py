@@ -20,6 +20,7 @@ from zkd.storage import database, formats
 from zkd.storage.errors import TreeDamaged
 from zkd.storage.space.shrinking import FREE_BYTES_MIN, FreePages
 from zkd.storage.treefile import schema
+from zkd.storage.treefile.btree import REPORT_PAGES
 from zkd.storage.treefile.generation import remove_tree, sync_generation
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.stored_settings import settle_owners
@@ -92,7 +93,8 @@ def read_runs(tree: TreeReader, progress: PageProgress = quiet) -> Iterator[Run]
 
 def write_runs(path: Path, runs: Iterable[Run]) -> None:
     """Write pages to a missing or empty file. A new file gets the mode that SQLite would use."""
-    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o644)) as file:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
+    with open(os.open(path, flags, 0o644), "wb") as file:
         for offset, pages in runs:
             file.seek(offset)
             file.write(pages)
@@ -106,7 +108,10 @@ def finish_copy(path: Path, edit: Edit, progress: PageProgress = quiet) -> Verif
             schema.TreeMeta.read(db, path)  # an edit would give damaged values a new checksum
             with db:
                 edit(db)
-                db.execute("PRAGMA incremental_vacuum").fetchall()
+                pages = db.pragma("page_count")
+                for _ in range(0, min(db.pragma("freelist_count"), pages), REPORT_PAGES):
+                    progress(0, pages)
+                    db.execute(f"PRAGMA incremental_vacuum({REPORT_PAGES})").fetchall()
             if db.pragma("freelist_count"):
                 return None
     except (apsw.FullError, apsw.IOError):

@@ -97,17 +97,18 @@ def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
     emulated = int(settings.emulate_353 and settings.extended_types_enabled)
     if read_meta(db).get(_EMULATED) == emulated:
         return
+
+    def is_session(owner: int) -> bool:
+        return ephemeral.kind(owner, settings) == ephemeral.NORMAL
+
     with db:
         find = "SELECT owner, path FROM special WHERE owner <> ?"
-        rows: list[Any] = db.execute(find, (ephemeral.CONTAINER_OWNER,)).fetchall()
-        for owner, path in rows:
-            if ephemeral.kind(owner, settings) == ephemeral.NORMAL:
-                db.execute("DELETE FROM special WHERE path = ?", (path,))
-                db.execute("INSERT OR REPLACE INTO ephemeral VALUES(?, ?)", (owner, path))
-        find = "SELECT owner, path FROM ephemeral WHERE owner < 0"
-        rows = list(db.execute(find))
-        for owner, path in rows:
-            if ephemeral.kind(owner, settings) != ephemeral.NORMAL:
-                db.execute("DELETE FROM ephemeral WHERE owner = ? AND path = ?", (owner, path))
-                db.execute("INSERT OR REPLACE INTO special VALUES(?, ?)", (path, owner))
+        rows: Any = db.execute(find, (ephemeral.CONTAINER_OWNER,))
+        for owner, path in [row for row in rows if is_session(row[0])]:
+            db.execute("DELETE FROM special WHERE path = ?", (path,))
+            db.execute("INSERT OR REPLACE INTO ephemeral VALUES(?, ?)", (owner, path))
+        rows = db.execute("SELECT owner, path FROM ephemeral WHERE owner < 0")
+        for owner, path in [row for row in rows if not is_session(row[0])]:
+            db.execute("DELETE FROM ephemeral WHERE owner = ? AND path = ?", (owner, path))
+            db.execute("INSERT OR REPLACE INTO special VALUES(?, ?)", (path, owner))
         put_meta(db, {_EMULATED: emulated})
