@@ -4,6 +4,7 @@ them."""
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from pathlib import Path
 from typing import Any
@@ -134,6 +135,32 @@ def test_a_learner_that_verifies_pages_is_alive(leading: Leading) -> None:
     leading.links.on_packets(two.link, [(Kind.SNAP_PROGRESS, 7, None, None)])
     assert two.link.unfinished
     assert not two.link.closed
+
+
+def test_the_kernel_keeps_a_learner_that_verifies_pages_and_reads_nothing(leading: Leading) -> None:
+    option = socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT
+
+    async def work(sock: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        link = Link(loop, leading.links, where="two")
+        await loop.create_connection(lambda: link, sock=sock)
+        link.allows_pages = True
+        leading.links.add(link)
+        for _ in range(2):
+            leading.links.on_packets(link, [(Kind.SNAP_PROGRESS, 7, None, None)])
+            assert sock.getsockopt(*option) == 0
+        over = asyncio.Event()
+        loop.call_later(0.02, over.set)  # timers run in their order
+        await over.wait()
+        assert sock.getsockopt(*option) == 10
+        link.abort("the test is over")
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as sock,
+    ):
+        sock.setsockopt(*option, 10)
+        asyncio.run(work(sock))
 
 
 def test_a_connection_that_has_ended_is_nobodys(leading: Leading) -> None:

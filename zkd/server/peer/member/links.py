@@ -172,6 +172,7 @@ class QuorumLinks:
                 return
         if link.allows_pages and packets[0][PACKET_KIND] == Kind.SNAP_PROGRESS:
             link.progressed()
+            link.send_timeout.postpone(link.socket())  # the learner reads nothing meanwhile
             packets = [packet for packet in packets if packet[PACKET_KIND] != Kind.SNAP_PROGRESS]
             if not packets:
                 return

@@ -38,7 +38,7 @@ from zkd.server.peer.wire.link_writer import (
 )
 from zkd.server.peer.wire.page_stream import asks_for_pages
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
-from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
+from zkd.server.peer.wire.sockets import Address, Exchange, SendTimeout, discard_unsent, log
 from zkd.zab.faults import CLOSED, PEER_CLOSED
 
 QUEUE_BYTES_MAX = LINK_QUEUES.most
@@ -171,6 +171,7 @@ class Link(asyncio.Protocol):
         """The asyncio process that was started to encode a snapshot for this link, or None."""
         self.allows_pages = False
         """Whether the learner has asked for the tree file's pages, should it need a snapshot."""
+        self.send_timeout = SendTimeout(loop)
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max

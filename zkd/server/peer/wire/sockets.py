@@ -71,6 +71,33 @@ class SocketOptions:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
 
 
+class SendTimeout:
+    """The TCP_USER_TIMEOUT of one connection. It also expires while the other server's window is
+    closed, even if that server keeps sending."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._limit_ms = 0
+        self._resumption: asyncio.TimerHandle | None = None
+
+    def postpone(self, sock: socket.socket | None) -> None:
+        """Turn the timeout off for as long as it lasts. `sock` is None if the link has ended."""
+        if sock is None:
+            return
+        if self._resumption is None:
+            self._limit_ms = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+        else:
+            self._resumption.cancel()
+        self._set(sock, 0)
+        limit_ms = self._limit_ms
+        self._resumption = self._loop.call_later(limit_ms / 1000, self._set, sock, limit_ms)
+
+    @staticmethod
+    def _set(sock: socket.socket, limit_ms: int) -> None:
+        if sock.fileno() >= 0:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+
+
 class Exchange(Protocol):
     """One side of the SASL login that precedes the protocol between two servers. It does no I/O."""
 
