@@ -50,6 +50,14 @@ def test_reads_cost_their_bytes_whether_cached_deferred_or_refused(front: InOneP
     assert usage(client) == (9, 7 * 7 + 6 * reply)
 
 
+def test_the_cached_reads_of_a_batch_are_each_charged_once(front: InOneProcess) -> None:
+    front.client().ask(*create("/a"))
+    front.client().ask(*GET)
+    client = front.client()
+    client.batch(GET, GET, (wire.PING, b""))
+    assert usage(client) == (3, 2 * (7 + 4 + STAT))
+
+
 def test_a_long_read_is_charged_once(front: InOneProcess) -> None:
     client = front.client()
     client.request(wire.GET_ALL_CHILDREN_NUMBER, wire.text("/"))

@@ -60,6 +60,28 @@ def test_the_misses_of_all_connections_are_fetched_together(front, pages):
     assert len(pages.asked) == 4
 
 
+def test_the_lookups_of_a_read_are_its_first_paths():
+    empty, root = (Op.EXISTS, wire.watched("")), (Op.EXISTS, "/")
+    multi = wire.multi([get(1), empty, get(2)])
+    assert reads.lookups(wire.int_(Op.EXISTS) + empty[1], 2) == [root]
+    assert reads.lookups(wire.int_(Op.MULTI_READ) + multi, 2) == [(Op.GET_DATA, "/1"), root]
+    assert reads.lookups(wire.int_(Op.MULTI) + multi, 2) == []
+
+
+def test_each_request_is_examined_once(front, pages, clock, monkeypatch):
+    monkeypatch.setattr(misses, "AHEAD", 2)
+    client, prefetcher = front.client(), front.frontend.replica.prefetcher
+    prefetcher.credit = 6
+    client.batch(*[ROOT] * 5)
+    assert (len(client.replies()), prefetcher.credit) == (5, 1)
+    client.batch(ROOT, ROOT, get(5))
+    assert client.xids() == [6, 7]
+    finish(front, pages)
+    prefetcher.credit = 0
+    client.batch(get(6), get(7))
+    assert client.xids() == [8, 9, 10]
+
+
 def test_a_connection_keeps_its_order(front, pages):
     client = front.client()
     client.batch(*map(get, range(40)), (Op.SET_DATA, wire.set_data("/39", b"new", -1)))
@@ -139,6 +161,13 @@ def test_prefetching_follows_the_tree_file(front, pages):
     front.frontend.commits.read_newest_tree()
     front.client().batch(get(5))
     assert len(pages.asked) == 1
+
+
+def test_the_replica_advances_only_to_a_tree_file_that_it_has_reached(front):
+    assert front.frontend.replica.advance()
+    front.peer.prepare([(0, 1, Op.CREATE, wire.create("/a", b"", wire.OPEN, 0))])
+    front.peer.store(flush=True)
+    assert not front.frontend.replica.advance()
 
 
 def test_prefetching_ends_when_the_disk_is_no_longer_needed(front, pages):
