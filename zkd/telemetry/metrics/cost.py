@@ -12,9 +12,9 @@ from typing import Final
 
 UNIT: Final = 1024
 SAMPLES_A_TICK: Final = 32
-CROWD: Final = 4000
+CROWD: Final = 5000
 SAMPLES_OF_A_CROWD: Final = 12
-"""Replaces SAMPLES_A_TICK after a tick with over CROWD requests, when CPU time is scarce."""
+"""Replaces SAMPLES_A_TICK above CROWD operations a second, when CPU time is scarce."""
 NEVER: Final = 1 << 60
 
 
@@ -50,11 +50,11 @@ class WeightedSampler:
     def _draw(self) -> None:
         self._left = int(-math.log(1 - random()) * self._mean_gap)
 
-    def tick(self) -> None:
+    def tick(self, operations_per_s: float = 0.0) -> None:
         """Adapt the gaps to the load since the previous call."""
         if self._enabled:
             is_busy = self._requests > SAMPLES_A_TICK
-            wanted = SAMPLES_OF_A_CROWD if self._requests > CROWD else SAMPLES_A_TICK
+            wanted = SAMPLES_OF_A_CROWD if operations_per_s > CROWD else SAMPLES_A_TICK
             self._mean_gap = self._weight / wanted if is_busy else 0.0
             self._samples = self._weight = 0
             self._requests = 0.0

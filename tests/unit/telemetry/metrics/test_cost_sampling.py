@@ -36,7 +36,7 @@ def test_a_crowd_of_requests_has_fewer_samples() -> None:
     sampler, ticks = WeightedSampler(True), []
     for _ in range(31):
         ticks.append([estimate for _ in range(8000) if (estimate := sampler.offer(UNIT))])
-        sampler.tick()
+        sampler.tick(32_000.0)
     assert sum(map(len, ticks[1:])) < 30 * SAMPLES_A_TICK * 0.6
     assert sum(map(sum, ticks)) == pytest.approx(31 * 8000 * UNIT, rel=0.15)
 

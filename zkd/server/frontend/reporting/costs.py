@@ -58,6 +58,7 @@ class Costs:
         self._writers: dict[int, Charges] = {}
         """The watch events of the present period, by the session that has fired them."""
         self._began = time.monotonic()
+        self._operations_per_s = 0.0
         self._periods: deque[tuple[float, list[Charges]]] = deque(maxlen=RECENT_S)
         """The length in seconds of each of the last periods, and its highest usage."""
         for part in ("operations", "bytes", "events"):
@@ -170,14 +171,17 @@ class Costs:
 
     def tick(self, now: float) -> None:
         """Adapt the sampling, and end the present period if it is over."""
-        self._sampler.tick()
+        self._sampler.tick(self._operations_per_s)
         self._rank()
         if now < self._began + PERIOD_S:
             return
         active = self._active + list(self._writers.values())
         self._periods.append((now - self._began, _summed(_heaviest(active, KEPT_MAX))))
+        operations = 0
         for usage in self._active:
+            operations += usage.operations
             usage.operations = usage.size = 0
+        self._operations_per_s = operations / (now - self._began)
         self._active.clear()
         self._writers.clear()
         self._began = now
