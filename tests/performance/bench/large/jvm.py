@@ -45,14 +45,14 @@ def _live_bytes(keys: int) -> int:
 
 
 def live_mib(keys: int) -> int:
-    """The heap that a server with so many znodes keeps after a full collection."""
+    """The heap that a server with `keys` znodes keeps after a full collection."""
     few, many = SAMPLES
     low, high = map(_live_bytes, SAMPLES)
     return (low + (high - low) * (keys - few) // (many - few)) >> 20
 
 
 def heap_mib(live: int) -> int:
-    """The heap limit for a live heap of so many MiB."""
+    """The heap limit for a live heap of `live` MiB."""
     return max(HEAP_FACTOR * live, HEAP_MIN_MIB)
 
 

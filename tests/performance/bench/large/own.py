@@ -16,9 +16,9 @@ from tests.performance.bench.servers import Contestant
 
 UNDOS = 3
 HOT = 100
-"""The cached reader has so many znodes."""
+"""The number of znodes that the cached reader reads."""
 KEYS_A_SECOND = 1_000_000
-"""The slow disk is measured for a second for so many znodes, so that most pages stay uncached."""
+"""The number of znodes for each second of reads from the slow disk, so that most reads miss."""
 
 
 def _seconds(*command: object) -> float:

@@ -15,7 +15,7 @@ COPY, CHECK, SMALL = "`cp` and `sync`", "`zkd check`", "10,000 znodes"
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """`must` bounds the ratio of zkd's figure to that of `base`, or the figure if `is_absolute`."""
+    """`must` bounds the ratio of zkd to `base`, or zkd's own figure if `is_absolute`."""
 
     title: str
     base: str
