@@ -139,6 +139,7 @@ def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None
 
 
 @pytest.mark.heavy
+@pytest.mark.slow("repetitions")
 def test_a_type_error_ends_with_plain_python(sources: Path) -> None:
     with (sources / "zkd" / "zab" / "zxid.py").open("a") as module:
         module.write("\nnumber: int = 'text'\n")
@@ -312,6 +313,7 @@ def test_outdated_modules_go_and_make_compile_waits_for_the_new_ones(checkout: C
     assert (checkout.compiled(), checkout.libraries()) == (["1"], ["1"])
 
 
+@pytest.mark.slow("repetitions")
 def test_an_edit_that_is_undone_meanwhile_is_compiled_again(checkout: Checkout) -> None:
     """So is an edit of a plain module, because mypyc copies the constants of those."""
     checkout.hold.touch()

@@ -187,6 +187,7 @@ def traced(seed: int, hash_seed: str) -> bytes:
     return done.stdout
 
 
+@pytest.mark.slow("repetitions")
 def test_a_seed_is_one_run_in_every_process() -> None:
     assert traced(5, "1") == traced(5, "2")
     assert traced(OPERATED + 7, "1") == traced(OPERATED + 7, "2")

@@ -69,6 +69,7 @@ def test_a_leader_without_clients_restarts_like_any_other(tmp_path: Path, run_zk
         assert (status, order) == (0, [1, 2, 3]), text
 
 
+@pytest.mark.slow("ensembles")
 def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: RunZkd) -> None:
     with Ensemble(3) as ensemble, operator(tmp_path, restarts(ensemble)) as order:
         hosts, first = hosts_of(ensemble), min({1, 2, 3} - {ensemble.leader()})

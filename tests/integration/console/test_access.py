@@ -176,6 +176,7 @@ def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     tab.page.unroute("**/api/v1/top*")
 
 
+@pytest.mark.slow("console")
 def test_a_name_has_a_whole_line_on_a_phone(tab: Tab) -> None:
     row = {"id": "0x1", "address": "10.0.0.7:50312", "user": "alexandra.montgomery@example.org"}
     page = {"standalone": False, "silent_members": [], "total": 1, "matching": 1, "sessions": [row]}

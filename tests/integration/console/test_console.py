@@ -549,6 +549,7 @@ def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
         check_clean(tab)
 
 
+@pytest.mark.slow("console")
 def test_the_libraries_are_those_of_their_packages(modules: Path) -> None:
     files = [path for path in libraries.VENDOR.rglob("*") if path.is_file()]
     found = {str(path.relative_to(libraries.VENDOR)): path.read_bytes() for path in files}

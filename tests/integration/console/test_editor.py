@@ -77,6 +77,7 @@ def save(tab: Tab, version: int) -> None:
     tab.shows(f"Saved as version {version}")
 
 
+@pytest.mark.slow("console")
 def test_one_word_of_an_old_compact_value_is_edited_compared_and_undone(
     tab: Tab, client: KazooClient
 ) -> None:

@@ -224,6 +224,7 @@ def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) 
     tab.shows(*(f"Server {sid}: started on port" for sid in USERS))
 
 
+@pytest.mark.slow("console")
 def test_charts_show_the_disk_and_the_lag_of_each_member(scene: Scene, tab: Tab) -> None:
     def legend(title: str) -> Any:
         plot = tab.page.get_by_role("img", name=f"{title}. The")
