@@ -11,8 +11,8 @@ They carry states, not operations, so applying one twice is harmless. They cross
 `digest` is the tree's digest after the session's end, which a closeSession may lack; 0 if unknown.
 CREATED, DELETED and CHANGED equal the types of the watch events that they fire.
 
-The STAT of a parent follows the effect on its child. CLOSED follows the deletions of the session's
-ephemerals, and QUOTA follows the change that it counts.
+The STAT of a parent follows the effects on a run of its children. CLOSED follows the deletions of
+the session's ephemerals, and QUOTA follows the change that it counts.
 """
 
 from __future__ import annotations
@@ -42,23 +42,11 @@ OWNER: Final = 2
 SESSION_ID: Final = 1
 TIMEOUT_MS: Final = 2
 
-MANY: Final = 16
-"""The number of effects in one transaction from which superseded stat updates are dropped."""
 
-
-def settled(effects: list[Effect]) -> list[Effect]:
-    """Drop the stat updates (STAT) that a later one of the same znode supersedes, such as the
-    parent's when many children are created. Fewer than MANY effects are returned unchanged."""
-    if len(effects) < MANY:
-        return effects
-    paths_seen: set[str] = set()
-    kept: list[Effect] = []
-    for effect in reversed(effects):
-        if effect[KIND] == STAT:
-            path: str = effect[PATH]
-            if path in paths_seen:
-                continue
-            paths_seen.add(path)
-        kept.append(effect)
-    kept.reverse()
-    return kept
+def add_child_change(effects: list[Effect], child: Effect, parent: str, stat: bytes) -> None:
+    """Append the effect on a child, and its parent's new stat. A run of siblings has one STAT."""
+    if effects and effects[-1][KIND] == STAT and effects[-1][PATH] == parent:
+        effects[-1] = child
+    else:
+        effects.append(child)
+    effects.append((STAT, parent, stat))

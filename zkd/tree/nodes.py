@@ -94,6 +94,27 @@ class _SavedNode:
         node.zxid, node.born, node.top = self.zxid, self.born, self.top
 
 
+class _Gap:
+    """A range of paths that the tree file lacks, below the parent of a run of creates. The run's
+    second lookup also finds the next sibling, so that ascending names need no more lookups."""
+
+    def __init__(self, parent_path: str) -> None:
+        self.parent_path = parent_path
+        self._lookups = 0
+        self._after = self._before = ""
+
+    def covers(self, path: str) -> bool:
+        return self._after < path < self._before
+
+    def note_absent(self, path: str, base: Base) -> None:
+        self._lookups += 1
+        if self._lookups == 2:
+            prefix, _, name = path.rpartition("/")
+            names, _ = base.children(self.parent_path, name, 1)
+            self._after = path
+            self._before = f"{prefix}/{names[0]}" if names else f"{prefix}0"
+
+
 def _absent() -> PNode:
     return PNode(b"", None, None, 0)
 
@@ -137,6 +158,7 @@ class NodeStore:
         """By parent, the paths created since the last `rebase`, even if they are deleted again."""
         self._created_before: deque[tuple[int, dict[str, dict[str, None]]]] = deque()
         """The earlier values of `_created` that the tree file lacks, each with its last zxid."""
+        self._gap: _Gap | None = None
         self._journal: list[_SavedNode] | None = None
         self._saved_entries: list[tuple[dict[str, Any], str, Any]] = []
 
@@ -163,9 +185,16 @@ class NodeStore:
         if node is None:
             if parent.born > self.floor:
                 return False  # base does not know the parent
+            gap = self._gap
+            if gap is None or gap.parent_path != parent_path:
+                gap = self._gap = _Gap(parent_path)
+            elif gap.covers(path):
+                return False
             node = self._load(path)
             if node.stat:
                 self._keep(path, node)
+            else:
+                gap.note_absent(path, self.base)
         return bool(node.stat)
 
     def add_child(self, parent_path: str, path: str) -> None:
@@ -338,7 +367,7 @@ class NodeStore:
 
     def reached(self, zxid: int) -> None:
         """Record that all changes of the transaction `zxid` have been made."""
-        self._zxid = zxid
+        self._zxid, self._gap = zxid, None
         if zxid >= self._span_end or self._span.bytes >= _SPAN_BYTES:
             self._end_span()
             if self._spans[0].last <= self.floor:
@@ -353,7 +382,7 @@ class NodeStore:
     def rebase(self, base: Base) -> None:
         """Switch to a newer view of the tree file, so that the changes in that view can leave
         memory. Only a few nodes are freed at once; later transactions and `release` free more."""
-        self.base = base
+        self.base, self._gap = base, None
         self.floor = base.zxid
         if self._created:
             self._created_before.append((self._zxid, self._created))

@@ -222,15 +222,14 @@ class Operations:
             path = raw_path.decode()
         except UnicodeDecodeError:
             path = raw_path.decode("utf-8", "replace")
-        slash = path.rfind("/")
-        if slash < 0 or "\0" in path or (self._reserves_keeper and is_below(path, KEEPER)):
+        if "/" not in path or "\0" in path or (self._reserves_keeper and is_below(path, KEEPER)):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         acl = None
         if not is_open:
             acl = self._fix_up(body[acl_start:acl_end], path, context)
 
         state = self._state
-        parent_path = path[:slash] or ROOT
+        parent_path = state.parent_path(path)
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -558,10 +557,9 @@ class Operations:
 
     def _deletable(self, raw: bytes) -> tuple[str, str]:
         path = raw.decode("utf-8", "replace")
-        slash = path.rfind("/")
-        if slash < 0 or path in SPECIAL or "\0" in path:
+        if "/" not in path or path in SPECIAL or "\0" in path:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        return path, path[:slash] or ROOT
+        return path, self._state.parent_path(path)
 
     def refuse_as_too_large(
         self, op: int, path: str | None, record_bytes: int, session: int

@@ -51,6 +51,21 @@ def parent_and_name(path: str) -> tuple[str, str]:
     return path[:slash] or ROOT, path[slash + 1 :]
 
 
+class SiblingRun:
+    """Splits paths at their last slash. Consecutive siblings share the string of their parent,
+    which is therefore copied and hashed only once."""
+
+    def __init__(self) -> None:
+        self._parent = ""
+
+    def parent(self, path: str) -> str:
+        """Return the part before the last slash, which is empty for a child of the root."""
+        slash = path.rfind("/")
+        if slash != len(self._parent) or not path.startswith(self._parent):
+            self._parent = path[:slash]
+        return self._parent
+
+
 def ancestors(path: str, lengths: Collection[int]) -> list[str]:
     """Return the ancestors of `path` whose length in characters is in `lengths`, nearest first.
     Looking up every ancestor of a very deep path would copy and hash millions of characters."""

@@ -31,7 +31,7 @@ from zkd.tree import acl as acls
 from zkd.tree import multi, rewrite
 from zkd.tree.acl import AclRegistry, Identity
 from zkd.tree.clickhouse.writes import ANY_VERSION, ClickHouseWrites
-from zkd.tree.effects import Effect, settled
+from zkd.tree.effects import Effect
 from zkd.tree.errors import BadForm, ClientRefusal
 from zkd.tree.operations import (
     SINGLE_OPS,
@@ -171,7 +171,6 @@ class Preparer:
         paths = sorted(owned)
         record = int_(len(paths)) + b"".join(map(string, paths))
         state.close_session(session, paths, zxid, effects)
-        effects = settled(effects)
         state.reached(zxid)
         if not self.settings.close_session_txn or len(record) > self.operations.record_max:
             header = _header(session, xid, zxid, time_ms, Op.CLOSE_SESSION)
@@ -280,7 +279,7 @@ class Preparer:
         encoded = txn.getvalue()
         if len(results) != len(ops):  # a recursive removal has several parts
             encoded = encoded[:HEADER_BYTES] + int_(len(results)) + encoded[HEADER_BYTES + 4 :]
-        return 0, encoded, settled(effects), results
+        return 0, encoded, effects, results
 
 
 def _multi_header(context: RequestContext, xid: int, parts: int) -> BytesWriter:

@@ -23,11 +23,11 @@ from zkd.tree import acl as acls
 from zkd.tree import effects as fx
 from zkd.tree.base import Base
 from zkd.tree.digest import stat_digest, wrapped
-from zkd.tree.effects import Effect, settled
+from zkd.tree.effects import Effect, add_child_change
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, TTL, kind, ttl_owner
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.nodes import NodeStore, PNode
-from zkd.tree.paths import ROOT, SYSTEM_PREFIX
+from zkd.tree.paths import ROOT, SYSTEM_PREFIX, SiblingRun
 from zkd.tree.quota import Quotas
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import (
@@ -116,6 +116,10 @@ class TreeState:
         self._in_group = False
         self._parent: PNode | None = None
         """In a group of changes, the last parent whose children changed. Its digest is outdated."""
+        self._siblings = SiblingRun()
+
+    def parent_path(self, path: str) -> str:
+        return self._siblings.parent(path) or ROOT
 
     def get(self, path: str) -> PNode | None:
         """Return the node at `path`, or None. Later transactions change the object in place."""
@@ -210,9 +214,9 @@ class TreeState:
         if parent is not self._parent:
             self._leave_parent()
             self.nodes.save(path, parent)
+            self.nodes.touch(path, parent, zxid)
             self._parent = parent
         parent.stat = stat
-        self.nodes.touch(path, parent, zxid)
 
     def _leave_parent(self) -> None:
         parent, self._parent = self._parent, None
@@ -270,8 +274,7 @@ class TreeState:
         self._overhead += overhead_of(path, acl)
         if self._tenant_paths:
             self.tenants.charge(path, 1, size)
-        effects.append((fx.CREATED, path, stat, data, acl))
-        effects.append((fx.STAT, parent_path, pstat))
+        add_child_change(effects, (fx.CREATED, path, stat, data, acl), parent_path, pstat)
         if raw_owner:
             owner_kind = kind(raw_owner, self.settings)
             self.ephemerals_created += owner_kind == NORMAL
@@ -376,8 +379,7 @@ class TreeState:
         self.data_bytes -= len(path) + size
         if self._tenant_paths:
             self.tenants.charge(path, -1, -size)
-        effects.append((fx.DELETED, path, raw_owner))
-        effects.append((fx.STAT, parent_path, pstat))
+        add_child_change(effects, (fx.DELETED, path, raw_owner), parent_path, pstat)
         if raw_owner:
             owner_kind = kind(raw_owner, self.settings)
             self.ephemerals_deleted += owner_kind == NORMAL
@@ -425,15 +427,14 @@ class TreeState:
         self.lost_sessions.discard(session)
         usage: dict[str, None] = {}
         for path in [*paths, *sorted(self.ephemerals(session).difference(paths))]:
-            slash = path.rfind("/")
-            parent_path = path[:slash] or ROOT
+            parent_path = self.parent_path(path)
             try:
                 parent = self.get(parent_path)
                 node = self.get(path)
             except ClientRefusal:  # the base has reported it
                 self.lost_sessions.add(session)
                 continue
-            if slash < 0 or parent is None:
+            if "/" not in path or parent is None:
                 continue
             if node is None or num_children(node.stat):
                 self.raise_pzxid(parent_path, parent, zxid, effects)
@@ -460,7 +461,7 @@ class TreeState:
     def _is_deletable(self, path: str) -> bool:
         """Return whether a node and its parent are readable, and the node has no children."""
         try:
-            parent, node = self.get(path[: path.rfind("/")] or ROOT), self.get(path)
+            parent, node = self.get(self.parent_path(path)), self.get(path)
         except ClientRefusal:
             return False
         return parent is not None and node is not None and not num_children(node.stat)
@@ -495,7 +496,6 @@ def replay(state: TreeState, body: bytes) -> Applied:
     else:
         _replay_operation(state, op, reader, txn)
     txn.digest = read_digest(reader)
-    txn.effects = settled(txn.effects)
     return txn
 
 
@@ -554,10 +554,6 @@ def _read_path(reader: Reader) -> str:
     return path
 
 
-def _parent(path: str) -> str:
-    return path[: path.rfind("/")] or ROOT
-
-
 def _read_acl(reader: Reader) -> bytes | None:
     start = reader.pos
     if reader.remaining() >= _WORLD_SIZE and acls.is_open_at(reader.buf, start):
@@ -569,7 +565,7 @@ def _read_acl(reader: Reader) -> bytes | None:
 
 def _replay_create(state: TreeState, reader: Reader, txn: Applied, op: int) -> None:
     path = _read_path(reader)
-    parent_path, effects = _parent(path), txn.effects
+    parent_path, effects = state.parent_path(path), txn.effects
     data = reader.buffer()
     acl = _read_acl(reader)
     cversion: int | None
@@ -607,7 +603,7 @@ def _replay_create(state: TreeState, reader: Reader, txn: Applied, op: int) -> N
 
 def _replay_delete(state: TreeState, reader: Reader, txn: Applied) -> None:
     path = _read_path(reader)
-    parent_path = _parent(path)
+    parent_path = state.parent_path(path)
     parent = state.get(parent_path)
     node = state.get(path)
     if parent is not None:

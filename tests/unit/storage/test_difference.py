@@ -91,7 +91,7 @@ def written(live: TreeReader, parts: list[bytes], states: list[Tree] | None = No
         body, parts, zxid = b"".join(parts[:size]), parts[size:], zxid + 1
         err, txn, effects, _ = preparer.prepare(Op.REWRITE, body, 1, 1, (TRUSTED,), zxid, 5)
         assert not err
-        assert fx.settled(follower.process(txn).effects) == fx.settled(effects)
+        assert follower.process(txn).effects == effects
         for effect in effects:
             install(tree, effect)
         if states is not None:

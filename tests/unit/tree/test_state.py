@@ -81,6 +81,28 @@ def test_a_name_above_all_that_a_directory_ever_had_is_not_looked_up() -> None:
         assert server.create(there)[0] == Err.NODE_EXISTS
 
 
+@pytest.mark.parametrize("parent", ["", "/d"])
+def test_a_run_of_creates_looks_up_only_the_ends_of_its_gap(parent: str) -> None:
+    stored = [f"{parent}/{name}" for name in ("e", "m", "m/x", "x")]
+    base = MemoryBase(
+        dict(EMPTY) | dict.fromkeys(["/d", *stored], (b"", raw_stat(children=1), None))
+    )
+    run = [f"{parent}/{name}" for name in "fghij"]
+    for there in (*stored, *run):
+        base.looked_up.clear()
+        multi = encode_multi([create_op(path, 0) for path in (*run, there)])
+        assert Server(base=base).ask(Op.MULTI, multi)[3] == [Err.OK] * 5 + [Err.NODE_EXISTS]
+        assert [path for path in run if path in base.looked_up] == run[:2]
+
+
+def test_a_gap_holds_only_for_its_own_parent() -> None:
+    stored = dict.fromkeys(["/d", "/d/m", "/d/m/x", "/d/m0"], (b"", raw_stat(children=1), None))
+    paths = ("/d/m-1", "/d/m-2", "/d/m/x")
+    multi = encode_multi([create_op(path, 0) for path in paths])
+    results = Server(base=MemoryBase(dict(EMPTY) | stored)).ask(Op.MULTI, multi)[3]
+    assert results == [Err.OK, Err.OK, Err.NODE_EXISTS]
+
+
 def test_what_was_created_before_the_last_name_was_known_counts() -> None:
     server = Server(base=MemoryBase(dict(EMPTY) | {"/d": (b"", raw_stat(), None)}))
     server.set_data("/d", b"now it is pinned")
@@ -103,6 +125,7 @@ def test_the_cache_stays_within_its_budget_and_keeps_what_is_used() -> None:
     assert base.looked_up.count("/n000") < 15
 
 
+@pytest.mark.heavy
 def test_no_look_up_has_to_free_very_many_nodes() -> None:
     """A generation of the cache that goes is 80,000 nodes in a real server: 10 ms at once."""
     state = TreeState(

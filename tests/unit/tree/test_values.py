@@ -173,30 +173,26 @@ def test_clients_see_changes_of_children_and_plain_owners() -> None:
     assert (owner(plain), num_children(plain), data_length(plain)) == (77, 3, 9)
 
 
-@pytest.mark.parametrize(("number", "stats_left"), [(2, 2), (100, 1)])
-def test_a_parent_has_one_stat_for_all_that_came_and_went(number: int, stats_left: int) -> None:
+@pytest.mark.parametrize("number", [2, 100])
+def test_a_parent_has_one_stat_for_all_that_came_and_went(number: int) -> None:
     server = Server()
     server.create("/a")
     ops = [create_op(f"/a/{n}", 1) for n in range(number)]
     effects = server.ask(Op.MULTI, encode_multi(ops))[2]
     stats = [effect for effect in effects if effect[0] == fx.STAT]
     assert len(effects) - len(stats) == number
-    assert len(stats) == stats_left
+    assert len(stats) == 1
     parent = server.state.get("/a")
     assert parent is not None
     assert stats[-1] == (fx.STAT, "/a", parent.stat)
     effects = server.ask(Op.CLOSE_SESSION, b"")[2]
-    assert [effect[0] for effect in effects].count(fx.STAT) == stats_left
+    assert [effect[0] for effect in effects].count(fx.STAT) == 1
     assert [effect[0] for effect in effects].count(fx.DELETED) == number
 
 
-def test_a_stat_stays_before_the_end_of_its_znode_and_behind_its_beginning() -> None:
-    rest = [(fx.CHANGED, f"/{n}", b"", b"") for n in range(fx.MANY)]
-    effects = [
-        (fx.CREATED, "/a", b"0", None, None),
-        (fx.STAT, "/a", b"1"),
-        (fx.STAT, "/b", b"1"),
-        (fx.STAT, "/a", b"2"),
-        (fx.DELETED, "/b", 0),
-    ]
-    assert fx.settled(effects + rest) == effects[:1] + effects[2:] + rest
+def test_a_run_of_siblings_ends_at_any_other_change() -> None:
+    server = Server()
+    paths = ["/a", "/b", "/a/1", "/a/2", "/b/1", "/a/3", "/a/3/1", "/ab", "/ab/1"]
+    effects = server.ask(Op.MULTI, encode_multi([create_op(path, 0) for path in paths]))[2]
+    shown = " ".join(f"({path})" if kind == fx.STAT else path for kind, path, *_ in effects)
+    assert shown == "/a /b (/) /a/1 /a/2 (/a) /b/1 (/b) /a/3 (/a) /a/3/1 (/a/3) /ab (/) /ab/1 (/ab)"

@@ -57,7 +57,7 @@ def frames_of(incarnation: int, seq: int, batch: list[Txn]) -> tuple[bytes, byte
         frame = txns_frame(incarnation, seq, batch)
         return frame, frame
     frame = effects = txns_frame(incarnation, seq, without_bodies(batch))
-    if is_large:
+    if is_large and any(_has_large_data(txn[EFFECTS]) for txn in batch):
         effects = txns_frame(incarnation, seq, [_cut(txn, _with_offsets(txn)) for txn in batch])
     return frame, rows_frame(incarnation, rows_of(batch), effects)
 
@@ -97,9 +97,9 @@ def of_message(message: TxnsMessage | RowsMessage) -> list[Txn]:
 def _with_offsets(txn: Txn) -> list[tuple[Any, ...]]:
     """Return a transaction's effects, the first with offsets into BODY in place of large data."""
     effects: list[tuple[Any, ...]] = txn[EFFECTS]
-    data = _first_data(effects)
-    if not isinstance(data, bytes) or len(data) < APART_BYTES:
+    if not _has_large_data(effects):
         return effects
+    data: bytes = _first_data(effects)
     body: bytes = txn[BODY]
     path_bytes = int.from_bytes(body[RECORD : RECORD + 4], "big")
     begin = RECORD + 4 + path_bytes + 4
@@ -107,6 +107,11 @@ def _with_offsets(txn: Txn) -> list[tuple[Any, ...]]:
         effects = effects.copy()
         _set_first_data(effects, (begin, begin + len(data)))
     return effects
+
+
+def _has_large_data(effects: list[tuple[Any, ...]]) -> bool:
+    data = _first_data(effects)
+    return isinstance(data, bytes) and len(data) >= APART_BYTES
 
 
 def _first_data(effects: list[tuple[Any, ...]]) -> Any:

@@ -7,12 +7,17 @@ fixed.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+from librt.strings import BytesWriter
 
 from zkd.base.checksums import crc32
 from zkd.base.jute.codec import Malformed, Reader
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER_BYTES, has_paths
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64, u8
 
 BYTES_MAX: Final = 512 << 10
 BITS_A_KEY: Final = 4
@@ -21,6 +26,7 @@ SPARSENESS: Final = 5
 LEVELS: Final = 16
 """A deeper subtree has the key of its ancestor at this depth."""
 PARENTS_HELD: Final = 4096
+_SLASH: Final = 47
 
 
 def subtree_key(path: bytes) -> bytes:
@@ -33,7 +39,7 @@ def session_key(session: int) -> bytes:
     return str(session).encode()
 
 
-def _stride(hashed: int) -> int:
+def _stride(hashed: i64) -> i64:
     return (hashed * 0x1E3779B1 >> 29) | 1
 
 
@@ -51,7 +57,9 @@ class _Builder:
     """A filter of BYTES_MAX that is being filled."""
 
     def __init__(self) -> None:
-        self.bits = bytearray(BYTES_MAX)
+        self.bits = BytesWriter()
+        self.bits.write(bytes(BYTES_MAX))
+        self._last_parent = b""
         self._parents: set[bytes] = set()
 
     def add_transaction(self, body: bytes) -> None:
@@ -76,7 +84,14 @@ class _Builder:
         if path is None:
             raise Malformed("a transaction without a path")
         self._add(path)
-        parent = path[: path.rfind(b"/") + 1]
+        end = len(path)
+        while end and path[end - 1] != _SLASH:
+            end -= 1
+        if end != len(self._last_parent) or not path.startswith(self._last_parent):
+            self._last_parent = path[:end]
+            self._add_subtrees(self._last_parent)
+
+    def _add_subtrees(self, parent: bytes) -> None:
         if parent in self._parents:
             return
         if len(self._parents) == PARENTS_HELD:
@@ -90,11 +105,13 @@ class _Builder:
             self._add(parent[:end] + b"/")
 
     def _add(self, key: bytes) -> None:
-        hashed: int = crc32(key)
-        stride = _stride(hashed)
-        for number in range(BITS_A_KEY):
-            bit = (hashed + number * stride) & (8 * BYTES_MAX - 1)
-            self.bits[bit >> 3] |= 1 << (bit & 7)
+        bit: i64 = crc32(key)
+        stride, bits = _stride(bit), self.bits
+        for _ in range(BITS_A_KEY):
+            at = (bit >> 3) & (BYTES_MAX - 1)
+            mask: u8 = int(1 << (bit & 7))
+            bits[at] = bits[at] | mask
+            bit += stride
 
 
 def filter_of(content: bytes, lengths: list[int]) -> bytes:
@@ -103,7 +120,7 @@ def filter_of(content: bytes, lengths: list[int]) -> bytes:
     for length in lengths:
         builder.add_transaction(content[at : at + length])
         at += length
-    bits, size = int.from_bytes(builder.bits, "little"), BYTES_MAX
+    bits, size = int.from_bytes(builder.bits.getvalue(), "little"), BYTES_MAX
     while size > 8:
         half = 4 * size
         folded = (bits >> half) | (bits & ((1 << half) - 1))

@@ -68,7 +68,10 @@ class TopCounters:
 
     def drop(self, path: str) -> None:
         """Forget a deleted znode's counter. Rescan the tree if the highest is then unknown."""
-        if self._top.pop(path, None) is not None and not self._top and self.floor != LOWEST:
+        if path not in self._top:
+            return
+        del self._top[path]
+        if not self._top and self.floor != LOWEST:
             self.floor = LOWEST
             self._place = ("", "")
 

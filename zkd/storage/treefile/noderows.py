@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import apsw
+from librt.strings import read_i32_be, read_i64_be
 
 from zkd.base.checksums import adler32
 from zkd.storage.database import VALUES_BYTES
@@ -16,6 +17,8 @@ from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.schema import PUT_NODE
 from zkd.storage.treefile.sums import stat_sum, sum_of
 from zkd.tree.effects import ACL, CREATED, DELETED, KIND, NEW_STAT, PATH, STAT, Effect
+from zkd.tree.paths import SiblingRun
+from zkd.tree.stat import AVERSION, CVERSION, CZXID
 
 OLD: Final = (
     "WITH k(p, n, count, size) AS (VALUES {})"
@@ -32,13 +35,16 @@ PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 INSERT: Final = PUT_NODE.replace("INSERT", "INSERT OR FAIL")
 """A conflict keeps the rows before it, so SQLite need not save pages for undoing the statement."""
 CHILDREN: Final = "FROM node WHERE parent = ? AND name "
-COUNT_CHILDREN: Final = "SELECT count(*), total(length(name) + ifnull(length(data), 0)) " + CHILDREN
+SIZE: Final = "length(name) + ifnull(length(data), 0)"
+COUNT_CHILDREN: Final = f"SELECT count(*), total({SIZE}) {CHILDREN}"
 DELETE_CHILDREN: Final = "DELETE " + CHILDREN
 RANGE: Final = "BETWEEN ? AND ?"
-IS_RANGE: Final = (
-    f"SELECT group_concat(name, '/') = ? FROM (SELECT name {CHILDREN}{RANGE} ORDER BY name LIMIT ?)"
+COUNT_RANGE: Final = (
+    "SELECT count(*), total(size)"
+    f" FROM (SELECT name, {SIZE} AS size {CHILDREN}{RANGE} ORDER BY name LIMIT ?)"
+    " HAVING group_concat(name, '/') = ?"
 )
-"""The query for whether a range of a znode's children has exactly some names, joined by slashes."""
+"""COUNT_CHILDREN for a range, which has a result only if the range has exactly some names."""
 RANGE_NAMES: Final = 16
 """From this many deleted siblings on, a flush tests whether they are adjacent. Deleting a range
 takes half the time of looking each name up."""
@@ -59,6 +65,7 @@ class NodeRows:
     def __init__(self, db: apsw.Connection, counters: TopCounters) -> None:
         self.db = db
         self.counters = counters
+        self._siblings = SiblingRun()
         self.count = 0
         self.size = 0
 
@@ -70,7 +77,6 @@ class NodeRows:
             return
         counters = self.counters
         floor = counters.floor
-        newest = since.to_bytes(8, "big")
         stats: Values = []
         acls: Values = []
         fresh: list[Effect] = []
@@ -81,11 +87,11 @@ class NodeRows:
             path: str = entry[PATH]
             if kind == DELETED:
                 counters.drop(path)
-                parent, _, name = path.rpartition("/")
-                deleted.setdefault(parent, []).append(name)
+                parent = self._siblings.parent(path)
+                deleted.setdefault(parent, []).append(path[len(parent) + 1 :])
                 continue
             raw: bytes = entry[NEW_STAT]
-            if (cversion := raw[36:40]) > floor:
+            if read_i32_be(raw, CVERSION) and (cversion := raw[CVERSION:AVERSION]) > floor:
                 counters.note(path, cversion)
             if kind == STAT:
                 parent, _, name = path.rpartition("/")
@@ -94,7 +100,7 @@ class NodeRows:
                 parent, _, name = path.rpartition("/")
                 _, _, _, acl = entry
                 acls.append((raw, stat_sum(path, raw), acl, sum_of(acl), parent, name))
-            elif kind == CREATED and raw[:8] > newest:  # the czxid
+            elif kind == CREATED and read_i64_be(raw, CZXID) > since:
                 fresh.append(entry)
             else:
                 rest.append(entry)
@@ -113,11 +119,12 @@ class NodeRows:
     def _delete(self, parent: str, names: list[str]) -> None:
         """Delete the rows of these children of `parent`; a short-lived child may have no row."""
         among, values = RANGE, [parent, names[0], names[-1]]
-        if len(names) < RANGE_NAMES or not (
-            self.db.execute(IS_RANGE, ["/".join(names), *values, len(names) + 1]).get
-        ):
+        row: Any = None
+        if len(names) >= RANGE_NAMES:
+            row = self.db.execute(COUNT_RANGE, [*values, len(names) + 1, "/".join(names)]).get
+        if row is None:
             among, values = f"IN ({','.join('?' * len(names))})", [parent, *names]
-        row: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
+            row = self.db.execute(COUNT_CHILDREN + among, values).get
         count: int
         count, size = row
         if count:
@@ -132,7 +139,7 @@ class NodeRows:
         while batch := fresh[at : at + most]:
             values: list[Any] = []
             for entry in batch:
-                values.extend(_row(entry))
+                values.extend(_row(entry, self._siblings))
             before: int = self.db.total_changes()
             try:
                 self.db.execute(INSERT + MORE_VALUES * (len(batch) - 1), values)
@@ -157,7 +164,7 @@ class NodeRows:
             parent, name = path[:slash], path[slash + 1 :]
             count, size = -1, -len(path)
             if kind == CREATED:
-                puts.append(_row(entry))
+                puts.append(_row(entry, self._siblings))
                 self.count += 1
                 self.size += _size([entry])
             else:
@@ -197,11 +204,13 @@ def _size(created: list[Effect]) -> int:
     return size
 
 
-def _row(entry: Effect) -> tuple[Any, ...]:
+def _row(entry: Effect, siblings: SiblingRun) -> tuple[Any, ...]:
     """Return the column values of a CREATED effect's row. This inlines `node_row`, for speed."""
     path: str
+    raw: bytes
     _, path, raw, data, acl = entry
-    parent, _, name = path.rpartition("/")
-    summed = adler32(raw, adler32(path.encode()))
+    parent = siblings.parent(path)
+    name = path[len(parent) + 1 :]
+    summed = adler32(path.encode() + raw)
     data_sum = None if data is None else adler32(data)
     return parent, name, data, raw, acl, data_sum, summed, None if acl is None else adler32(acl)

@@ -8,7 +8,7 @@ of CRC-32, and detects every change of fewer than eight adjacent bits.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from zkd.base.checksums import adler32, crc32
 
@@ -25,7 +25,7 @@ def sum_of(value: bytes | None) -> int | None:
 
 
 def stat_sum(path: str, stat: bytes) -> int:
-    return adler32(stat, adler32(path.encode()))
+    return adler32(path.encode() + stat)
 
 
 def row(
@@ -35,12 +35,12 @@ def row(
     return sum_of(data), stat_sum(path, stat), sum_of(acl)
 
 
-def intact(path: str, values: tuple[object, ...]) -> bool:
+def intact(path: str, values: tuple[Any, ...]) -> bool:
     """Whether a row's data, stat and ACL match its three checksums. Values may have any type."""
     data, stat, acl, data_sum, stat_sum, acl_sum = values
     try:
-        return (
-            stat_sum == adler32(stat, adler32(path.encode()))
+        return bool(
+            stat_sum == adler32(path.encode() + stat)
             and data_sum == (None if data is None else adler32(data))
             and acl_sum == (None if acl is None else adler32(acl))
         )

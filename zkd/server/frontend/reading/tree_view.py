@@ -15,7 +15,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
+
+from librt.strings import BytesWriter
 
 from zkd.base.jute.codec import int_at
 from zkd.server.frontend.connections.replies import NULL, data_reply
@@ -33,9 +35,12 @@ from zkd.server.frontend.reading.packed import REPLY_MAX
 from zkd.storage.errors import RowDamaged
 from zkd.storage.treefile.writer import configuration_stat
 from zkd.tree import effects as fx
-from zkd.tree.paths import CONFIG
+from zkd.tree.paths import CONFIG, SiblingRun
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, data_length, num_children, owner
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 UNKNOWN: Final = b"not known"
 """The placeholder for a changed znode's data or ACL that has not been read from the tree file."""
@@ -155,8 +160,10 @@ class TreeView:
         """`_changed_names` of the parents that were listed since the tree file last changed."""
         self.needs_flush = False
         """Whether a read has had to examine many changes that the tree file lacks."""
-        self._read_paths = bytearray(READ_SLOTS)
+        self._read_paths = BytesWriter()
         """By the hash of a path: 1 if a client has read such a path."""
+        self._read_paths.write(bytes(READ_SLOTS))
+        self._siblings = SiblingRun()
 
     @property
     def cache_bytes(self) -> int:
@@ -177,7 +184,7 @@ class TreeView:
         as the body of its getData reply if it is cached in that form. `request` is the encoded
         getData without a watch that asks for `path`, if any; a full cache may not keep its reply.
         """
-        self._read_paths[hash(path) & READ_SLOTS - 1] = 1
+        self._read_paths[_read_slot(path)] = 1
         node = self._changed.get(path)
         if node is not None:
             self.hits += 1
@@ -482,7 +489,7 @@ class TreeView:
 
     def _may_be_read(self, path: str) -> bool:
         """Return False only if no client has read `path`, so that the cache has nothing of it."""
-        return self._read_paths[hash(path) & READ_SLOTS - 1] != 0
+        return self._read_paths[_read_slot(path)] != 0
 
     def _node_to_change(self, path: str, kind: int) -> Node:
         """Return a `Node` for a path that is about to change, and drop the path's cache entries."""
@@ -525,8 +532,8 @@ class TreeView:
         self._bucket_end = zxid + BUCKET_TXNS
 
     def _child_changed(self, path: str, mark: int) -> None:
-        slash = path.rfind("/")
-        parent, name = path[:slash] or "/", path[slash + 1 :]
+        prefix = self._siblings.parent(path)
+        parent, name = prefix or "/", path[len(prefix) + 1 :]
         changed = self._bucket.names
         names = changed.get(parent)
         if names is None:
@@ -626,6 +633,11 @@ class TreeView:
         self._owned_pins.clear()
         self._owned.clear()
         self._lists.clear()
+
+
+def _read_slot(path: str) -> i64:
+    hashed: i64 = hash(path)
+    return hashed & READ_SLOTS - 1
 
 
 def _list_cost(path: str, names: bytes) -> int:
