@@ -75,6 +75,13 @@ def test_pages_are_read_in_parallel_within_the_bound(prefetcher, pages):
     assert not any(map(prefetcher.begin, PATHS))
 
 
+def test_a_rare_miss_does_not_double_the_lookups(prefetcher, pages):
+    prefetcher.fetch_all(PATHS[:20])
+    assert prefetcher.credit > 0
+    prefetcher.fetch_all(PATHS[:20])
+    assert prefetcher.credit == 0
+
+
 def test_the_pages_of_a_long_value_are_read_together(prefetcher, pages):
     prefetcher.fetch_all(["/long"])
     assert len(pages.rounds) < 8 < 15 < len(pages.present)

@@ -7,16 +7,16 @@ so the pages may hold any bytes.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from librt.strings import read_i16_be, read_i32_be
 
 from zkd.storage.database import PAGE_BYTES
+from zkd.storage.treefile.btree import INDEX_INTERIOR, INDEX_LEAF, TABLE_INTERIOR, TABLE_LEAF
 
-INDEX_INTERIOR: Final = 2
-TABLE_INTERIOR: Final = 5
-INDEX_LEAF: Final = 10
-TABLE_LEAF: Final = 13
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
 OVERFLOW_BYTES: Final = PAGE_BYTES - 4
 """The bytes of a row that one overflow page holds."""
 LOCAL_MAX: Final = PAGE_BYTES - 35
@@ -153,8 +153,8 @@ class Descent:
         return max(self._varint(page) - 13, 0) >> 1
 
     def _varint(self, page: bytes) -> int:
-        at = self._at
-        byte = page[at]
+        at: i64 = self._at
+        byte: i64 = page[at]
         value = byte & 127
         while byte > 127 and at < self._at + 7:
             at += 1

@@ -23,6 +23,8 @@ from zkd.storage.treefile.descent import OVERFLOW_BYTES, Descent, is_interior
 
 CREDIT: Final = 2000
 """Prefetching ends after this many requests in a row that have needed nothing from the disk."""
+NEEDLESS_COST: Final = 100
+"""A fetch whose pages were all in memory counts as this many requests: it costs a second lookup."""
 FETCHES_MAX: Final = budget.PREFETCHES.of(budget.SMALL_BUDGET) // PAGE_BYTES
 INTERIOR_MAX: Final = budget.INTERIOR_PAGES.of(budget.SMALL_BUDGET) // PAGE_BYTES
 RUN_PAGES: Final = 32
@@ -64,7 +66,10 @@ class Prefetcher:
         if not self._open():
             return None
         fetch = Descent(path, lists, self._index_root, self._table_root)
-        return None if self.advance(fetch) else fetch
+        if not self.advance(fetch):
+            return fetch
+        self.credit = max(self.credit - NEEDLESS_COST, 0)
+        return None
 
     def advance(self, fetch: Descent, wait: bool = False) -> bool:
         """Continue a fetch. Return True if it has ended, or False if it awaits a page. With `wait`,

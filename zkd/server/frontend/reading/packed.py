@@ -11,7 +11,7 @@ and the data. Any other reply is stored whole, with its length negated.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from librt.strings import (
     BytesWriter,
@@ -25,6 +25,9 @@ from librt.strings import (
 
 from zkd.base.jute.protocol import Op
 from zkd.tree.stat import CTIME, CZXID, STAT_BYTES
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 REPLY_MAX: Final = 600
 """The maximum bytes of a reply that is stored compactly. Longer replies would gain little."""
@@ -87,9 +90,9 @@ class PackedReplies:
         size = path_bytes(request)
         if size == 0 or not self._buckets:
             return None
-        hashed = hash(request)
+        hashed: i64 = hash(request)
         bucket = self._buckets[hashed % self._count]
-        at = _find(bucket, request, hashed >> 32 & 0x7FFFFFFF)
+        at = _find(bucket, request, _check(hashed))
         return None if at < 0 else _reply(bucket, at)
 
     def add(self, request: bytes, reply: bytes) -> bool:
@@ -100,10 +103,10 @@ class PackedReplies:
         if not self._buckets:
             self._buckets = [b""] * self._count
             self.bytes = BUCKET_COST * self._count
-        hashed = hash(request)
+        hashed: i64 = hash(request)
         place = hashed % self._count
         out = BytesWriter()
-        write_i32_be(out, hashed >> 32 & 0x7FFFFFFF)
+        write_i32_be(out, _check(hashed))
         write_i16_be(out, size)
         stat = len(reply) - STAT_BYTES
         czxid: int = read_i64_be(reply, stat + CZXID)
@@ -130,10 +133,10 @@ class PackedReplies:
         size = path_bytes(request)
         if size == 0 or not self._buckets:
             return None
-        hashed = hash(request)
+        hashed: i64 = hash(request)
         place = hashed % self._count
         bucket = self._buckets[place]
-        at = _find(bucket, request, hashed >> 32 & 0x7FFFFFFF)
+        at = _find(bucket, request, _check(hashed))
         if at < 0:
             return None
         reply = _reply(bucket, at)
@@ -161,6 +164,10 @@ class PackedReplies:
     def clear(self) -> None:
         self._buckets = []
         self.bytes = 0
+
+
+def _check(hashed: i64) -> int:
+    return hashed >> 32 & 0x7FFFFFFF
 
 
 def _end(bucket: bytes, at: int) -> int:
