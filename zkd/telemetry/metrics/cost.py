@@ -24,7 +24,7 @@ class WeightedSampler:
 
     def __init__(self, enabled: bool) -> None:
         self._enabled = enabled
-        self._left = 0 if enabled else NEVER
+        self.left = 0 if enabled else NEVER
         """The weight that passes before the next sample. The gaps are exponentially distributed."""
         self._mean_gap = 0.0
         self._samples = self._weight = 0
@@ -33,8 +33,8 @@ class WeightedSampler:
 
     def offer(self, weight: int) -> int:
         """Return the weight that a request stands for as a sample; 0 if it is not chosen."""
-        self._left -= weight
-        return 0 if self._left >= 0 else self._choose(weight)
+        self.left -= weight
+        return 0 if self.left >= 0 else self._choose(weight)
 
     def _choose(self, weight: int) -> int:
         chance = -math.expm1(-weight / self._mean_gap) if self._mean_gap else 1.0
@@ -48,7 +48,7 @@ class WeightedSampler:
         return estimate
 
     def _draw(self) -> None:
-        self._left = int(-math.log(1 - random()) * self._mean_gap)
+        self.left = int(-math.log(1 - random()) * self._mean_gap)
 
     def tick(self, operations_per_s: float = 0.0) -> None:
         """Adapt the gaps to the load since the previous call."""

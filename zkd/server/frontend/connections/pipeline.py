@@ -49,6 +49,7 @@ from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.reporting.request_metrics import path_of
 from zkd.server.frontend.writing.resumption import PING_AFTER_S
 from zkd.server.frontend.writing.write_queue import WriteQueue
+from zkd.telemetry.metrics.cost import UNIT
 from zkd.tree.clickhouse.codes import PROBES
 
 monotonic: Final = time.monotonic
@@ -214,6 +215,7 @@ class Pipeline:
         applied = self._replica.applied
         out = client.out
         costs = self._costs
+        sampler = costs.sampler
         ready: BytesWriter | None = None
         pending = client.pending
         frame_max = self._frame_max
@@ -259,7 +261,12 @@ class Pipeline:
                     ready = BytesWriter()
                 last = pos
                 room -= len(body)
-                cached_bytes += costs.sample(client, frame, len(body))
+                size = length - 8 + len(body)
+                cached_bytes += size
+                if sampler.left < UNIT + size or client.usage.followed:
+                    costs.sample(client, frame, len(body))
+                else:  # the same, without two calls
+                    sampler.left -= UNIT + size
             else:
                 slow += 1
                 if ready is not None:

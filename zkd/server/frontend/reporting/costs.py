@@ -46,7 +46,7 @@ class Costs:
     def __init__(self, config: Config, registry: Metrics) -> None:
         self._shown: int = config.path_stats_top_path_max if config.metrics_sampling else 0
         self._depth: int = config.path_stats_max_depth
-        self._sampler = WeightedSampler(config.metrics_sampling)
+        self.sampler = WeightedSampler(config.metrics_sampling)
         self._paths = TopKeys(config)
         self._shares = Shares(self._paths)
         self._sampled: deque[tuple[int, Any]] = deque(maxlen=SAMPLED_MAX)
@@ -72,7 +72,7 @@ class Costs:
         """Offer a read that has not been parsed as a sample. `frame` begins with its opcode.
         Return the read's bytes, which the caller must `count`, at best for many reads at once."""
         size = len(frame) - 4
-        estimate = self._sampler.offer(UNIT + size + reply_bytes)
+        estimate = self.sampler.offer(UNIT + size + reply_bytes)
         if estimate or client.usage.followed:
             op = int_at(frame, 0)
             self._record(client, op, [path_of(op, frame)], 1, size, reply_bytes, estimate)
@@ -111,7 +111,7 @@ class Costs:
         session = int.from_bytes(body[:8], "big", signed=True)
         if session:  # the server itself deletes containers and expired znodes
             _usage_in(self._writers, session).events += events
-        estimate = self._sampler.offer(events * UNIT)
+        estimate = self.sampler.offer(events * UNIT)
         if estimate:
             self._charge_paths([path], events * UNIT, estimate)
 
@@ -127,7 +127,7 @@ class Costs:
     def _charge(self, client: ClientConnection, operations: int, size: int) -> int:
         """Charge the session. Return the weight that the request stands for as a sample, or 0."""
         self.count(client, operations, size)
-        return self._sampler.offer(operations * UNIT + size)
+        return self.sampler.offer(operations * UNIT + size)
 
     # -- for each sample -----------------------------------------------------------------------
 
@@ -171,7 +171,7 @@ class Costs:
 
     def tick(self, now: float) -> None:
         """Adapt the sampling, and end the present period if it is over."""
-        self._sampler.tick(self._operations_per_s)
+        self.sampler.tick(self._operations_per_s)
         self._rank()
         if now < self._began + PERIOD_S:
             return
