@@ -21,7 +21,7 @@ from zkd.plugins.trees import CurrentTree, TreeSource
 from zkd.storage.treefile.reader import Node
 from zkd.storage.treefile.siblings import SiblingScan
 from zkd.tree import acl as acls
-from zkd.tree.paths import ROOT, SYSTEM
+from zkd.tree.paths import ROOT, SYSTEM, ancestors
 from zkd.tree.stat import data_length
 
 FEW_ZNODES: Final = 1000
@@ -39,8 +39,16 @@ class _Rights:
         self._granting: set[bytes | None] = {None}
         self._room = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
         self.refused: list[str] = []
-        self.hidden: set[str] = set()
-        """The paths below which nothing is counted."""
+        self._hidden: set[str] = set()
+        self._hidden_lengths: set[int] = set()
+
+    def hide(self, path: str) -> None:
+        """Count nothing below a path."""
+        self._hidden.add(path)
+        self._hidden_lengths.add(len(path))
+
+    def hides_children(self, parent: str) -> bool:
+        return not self._hidden.isdisjoint([parent, *ancestors(parent, self._hidden_lengths)])
 
     def grants(self, acl: bytes | None) -> bool:
         """Whether an ACL is known to let the session read at every path."""
@@ -59,7 +67,7 @@ class _Rights:
         for (path, (size, acl)), answer in zip(doubtful.items(), answers, strict=True):
             if isinstance(answer, ZkError):
                 leave_out(answer, self.refused)
-                self.hidden.add(path)
+                self.hide(path)
             else:
                 self._granting.add(acl)
                 self._room -= len(acl or b"")
@@ -96,12 +104,11 @@ def count_files(
 
 
 def _count(usages: Usages, scan: SiblingScan, rights: _Rights, tell: Callable[[int], None]) -> None:
-    hidden, done, told = rights.hidden, 0, 0
+    done = reported = 0
     if usages.top == ROOT:
-        hidden.add(SYSTEM)
+        rights.hide(SYSTEM)
     for parent, sums in groupby(scan, attrgetter("parent")):
-        if parent in hidden or parent.rpartition("/")[0] in hidden:
-            hidden.add(parent)
+        if rights.hides_children(parent):
             continue
         is_summed = parent and not usages.shows_children(parent)
         znodes = size = 0
@@ -117,8 +124,8 @@ def _count(usages: Usages, scan: SiblingScan, rights: _Rights, tell: Callable[[i
                         znodes, size = znodes + 1, size + own
                     else:
                         usages.add(path, own)
-            if (done := done + some.znodes) >= told + TOLD_EVERY:
-                tell(told := done)
+            if (done := done + some.znodes) >= reported + TOLD_EVERY:
+                tell(reported := done)
         usages.add_children(parent or ROOT, names, znodes, size)
 
 
