@@ -26,24 +26,31 @@ Patience = Callable[[], float]
 fraction of that piece's write time. Zero or less means to sync all remaining pieces at once."""
 
 
-def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:
-    """Write a file's dirty pages between two offsets in pieces, pausing `patience()` times as long
-    as each piece took. The caller must still sync, and must treat an OSError as a failed sync,
-    because Linux reports the error only once."""
+def write_range(fd: int, at: int, size: int) -> bool:
+    """Write the dirty pages in a part of a file; return False if the system cannot. The caller must
+    still sync, and must treat an OSError as a failed sync, because Linux reports it only once."""
     write = getattr(_libc, "sync_file_range", None)
     if write is None:
-        return
+        return False
+    if write(fd, ctypes.c_int64(at), ctypes.c_int64(size), WRITE_AND_WAIT):
+        code = ctypes.get_errno()
+        if code in UNSUPPORTED:
+            return False
+        raise OSError(code, os.strerror(code))
+    return True
+
+
+def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:
+    """Write a file's dirty pages between two offsets in pieces, pausing `patience()` times as long
+    as each piece took. The rules of `write_range` apply."""
     for at in range(begin, end, PIECE_BYTES):
         share = patience()
         if share <= 0:
             return
         size = min(PIECE_BYTES, end - at)
         began = time.monotonic()
-        if write(fd, ctypes.c_int64(at), ctypes.c_int64(size), WRITE_AND_WAIT):
-            code = ctypes.get_errno()
-            if code in UNSUPPORTED:
-                return
-            raise OSError(code, os.strerror(code))
+        if not write_range(fd, at, size):
+            return
         took_s = time.monotonic() - began
         if took_s > WRITTEN_S:
             with suppress(OSError):  # a clock that was set may end a pause by an error

@@ -37,16 +37,17 @@ import apsw
 
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute.codec import Malformed
-from zkd.base.system.files import sync_file
+from zkd.base.system.files import open_descriptor, sync_file
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.base.units import WAIT_MAX_S
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
 from zkd.server.peer.wire.page_stream import MAGIC, WHERE, decode_runs, encode_runs
 from zkd.storage.apache.conversion import StreamEnd, read_stream, write_stream
 from zkd.storage.apache.snapshot_file import CHUNK, FormatError, Readable, Writable
-from zkd.storage.database import is_full
+from zkd.storage.database import PAGE_BYTES, is_full
 from zkd.storage.errors import MEND_NO_ROOM, MEND_READ, TreeDamaged
 from zkd.storage.files import LOG_NAME, tree_path
+from zkd.storage.paced_sync import write_range
 from zkd.storage.treefile.copying import (
     as_generation,
     can_copy_pages,
@@ -57,11 +58,14 @@ from zkd.storage.treefile.copying import (
 )
 from zkd.storage.treefile.generation import GenerationWriter, remove_tree
 from zkd.storage.treefile.reader import open_tree
+from zkd.storage.treefile.verification import PageProgress
 from zkd.storage.txnlog.log import LogMeta, LogReader
 from zkd.tree.settings import TreeSettings
 
 CACHE_BYTES = 8 << 20
 LINE_MAX = 64 << 10
+WRITTEN_PAGES: Final = 4096
+"""The number of received pages that are written to the disk between two reports."""
 REPORT_S = 0.25
 """The interval between the reports that keep the leader waiting while pages are verified."""
 
@@ -316,6 +320,7 @@ def _store_pages(
         with ThreadPoolExecutor(1) as pool:
             syncing = pool.submit(sync_file, path)  # the disk works during the verification
             tree = finish_copy(path, as_generation(meta.generation + 1, meta.id, settings), report)
+            _await_disk(path, report)
         syncing.result()
         if tree is None or tree.zxid != job.zxid:
             raise OperatorError("its pages are damaged", WHERE, code="snapshot_damaged")
@@ -327,6 +332,15 @@ def _store_pages(
         remove_tree(path)
         raise
     return StreamEnd(tree.znodes, file.moved, rest), tree.digest
+
+
+def _await_disk(path: Path, report: PageProgress) -> None:
+    """Write a file's dirty pages with reports, because one sync of all may outlast initLimit."""
+    with open_descriptor(path, os.O_RDWR) as fd:
+        pages = os.fstat(fd).st_size // PAGE_BYTES
+        for page in range(0, pages, WRITTEN_PAGES):
+            write_range(fd, page * PAGE_BYTES, WRITTEN_PAGES * PAGE_BYTES)
+            report(pages, pages)
 
 
 def _stop_reading(job: Job, control: Control, file: Descriptor) -> bytes:

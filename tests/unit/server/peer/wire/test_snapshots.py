@@ -7,6 +7,7 @@ import io
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from net_support import AFTER, TREE, ZXID, OnLoop, Pair, children, contents, engine_of, run, until
@@ -18,9 +19,9 @@ from tests.harness.waiting import quickest
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, encode
-from zkd.server.peer.wire import sockets
+from zkd.server.peer.wire import snapshot_child, sockets
 from zkd.server.peer.wire.link_writer import LinkWriter
-from zkd.server.peer.wire.page_stream import encode_runs
+from zkd.server.peer.wire.page_stream import MAGIC, encode_runs
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
 from zkd.storage.apache.conversion import write_stream
@@ -105,6 +106,7 @@ def test_a_tree_arrives_whole_and_packets_go_on(
     assert check(learner, learner, TREE) == []
 
 
+@pytest.mark.slow("large")
 def test_a_tree_that_is_large_is_sent_at_the_pace_of_the_learner(
     on_loop: OnLoop, tmp_path: Path
 ) -> None:
@@ -213,6 +215,19 @@ def test_bad_pages_leave_no_file(
 
     on_loop(work())
     assert [path.name for path in learner.glob("tree-*.db")] == ["tree-2.db"]
+
+
+def test_a_learner_reports_while_its_disk_takes_the_pages(tmp_path, monkeypatch):
+    stream = io.BytesIO(pages_of(filled(tmp_path / "leader", 100)).removeprefix(MAGIC))
+    job = snapshot_child.Job(False, 0, 0, str(tmp_path), "", None, ZXID, 1000, pages=True)
+    calls = Mock()
+    monkeypatch.setattr(snapshot_child, "write_range", calls.write)
+    monkeypatch.setattr(snapshot_child, "_stop_reading", lambda *_: b"")
+    monkeypatch.setattr(snapshot_child, "WRITTEN_PAGES", 1)
+    monkeypatch.setattr(snapshot_child, "REPORT_S", 0)
+    snapshot_child._store_pages(job, calls, Mock(take=stream.read), Mock(generation=1, id=b"id"))
+    pages = (tmp_path / "tree-2.db").stat().st_size // 4096
+    assert [name for name, _, _ in calls.mock_calls[-2 * pages :]] == ["write", "send"] * pages
 
 
 def test_a_leader_that_goes_away_is_noticed(on_loop: OnLoop, tmp_path: Path) -> None:
