@@ -22,7 +22,7 @@ from tests.performance.bench.generator import BenchError, Case, Result, Timing
 from tests.performance.bench.servers import Contestant
 
 WITHIN_S = 180.0
-REST_S = 60.0
+REST_S = 180.0
 LIMITS = {"initLimit": "90", "syncLimit": "30"}
 """In ticks. No transfer of the tree and no garbage collection may end by a timeout."""
 BULK_SHARE = 10
@@ -56,6 +56,12 @@ class Members:
         for server in self.servers:
             self._read(server)
         growth.rest(self._contender(), REST_S)
+
+    def cache_trees(self) -> None:
+        """Read zkd's tree files, because a virtual machine may drop unused pages from its cache."""
+        for server in self.servers:
+            for tree in server.data_dir.glob("tree-*.db"):
+                subprocess.run(["cat", tree], stdout=subprocess.DEVNULL, check=True)
 
     # -- load ----------------------------------------------------------------------------------
 

@@ -85,10 +85,12 @@ class _Run:
         with self.report.attempt(f"{row.title}: {side}"):
             if row is not rows.RESTART:  # it starts the leader that the row before it has killed
                 members.settle()
+                members.cache_trees()
             self.report.add(row, side, measure())
 
     def _loads(self, members: Members, side: str) -> None:
         with self.report.attempt(f"the warm-up of {side}"):
+            members.cache_trees()
             rule = warmth.Rule(2, *(self.seconds * times for times in WARM_UPS[side]))
             self.report.note(f"{side}: a warm-up of {members.warm_up(rule, self.seconds / 10)}.")
         self._row(members, rows.GET, side, lambda: members.rate("get", self.seconds))
