@@ -130,6 +130,7 @@ def test_the_scripts_of_an_installed_wheel_find_its_zkd(sources: Path, tmp_path:
 
 
 @pytest.mark.heavy
+@pytest.mark.slow("repetitions")
 def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None:
     compiler = sources / "compiler"
     compiler.write_text("#!/bin/sh\necho 'gcc: fatal error: Killed signal' >&2\nexit 1\n")
@@ -352,6 +353,7 @@ def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> No
     assert (checkout.compiled(), checkout.libraries()) == (["1"], [])
 
 
+@pytest.mark.slow("repetitions")
 def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> None:
     checkout.source.write_text("wrong")
     assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
@@ -362,6 +364,7 @@ def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> 
     assert checkout.compiled() == ["wrong"]
 
 
+@pytest.mark.slow("repetitions")
 def test_make_clean_ends_the_compiler(checkout: Checkout) -> None:
     checkout.hold.touch()
     checkout.make("run")

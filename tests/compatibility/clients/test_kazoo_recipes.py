@@ -96,6 +96,7 @@ def test_queue_goes_by_priority(connect: Connect, path: str) -> None:
     assert [queue.get() for _ in range(5)] == [b"first", b"second", b"later", b"latest", None]
 
 
+@pytest.mark.slow("clients")
 def test_locking_queue_returns_what_a_dead_consumer_had(
     connect: Connect, server: Server, path: str
 ) -> None:
@@ -128,6 +129,7 @@ def test_counter_loses_nothing(connect: Connect, path: str) -> None:
 # membership
 
 
+@pytest.mark.slow("clients")
 def test_party_knows_who_is_there(connect: Connect, server: Server, path: str) -> None:
     clients = [connect() for _ in range(3)]
     parties = [Party(client, path, f"p{number}") for number, client in enumerate(clients)]

@@ -310,6 +310,7 @@ def stores(name: str, authority: certificates.Authority) -> list[str]:
 
 
 @pytest.mark.heavy
+@pytest.mark.slow("clients")
 def test_a_secure_port_only_and_a_login_from_a_jaas_file(site: Site) -> None:
     authority = certificates.Authority(site.folder / "conf")
     site.configure(

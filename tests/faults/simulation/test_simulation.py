@@ -88,6 +88,7 @@ def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
     assert counts["leaders appointed"] > 2
 
 
+@pytest.mark.slow("repetitions")
 def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     """Also while disks stall and links are saturated, among all other faults."""
     counts: Counter[str] = Counter()

@@ -110,6 +110,7 @@ def test_a_plan_does_not_hold_the_data_that_it_deletes(large: Server) -> None:
     assert plan["deleted"] == len(PATHS)
 
 
+@pytest.mark.slow("console")
 def test_the_budget_limits_pages_exports_and_plans(large: Server) -> None:
     api, client = Api(port_of(large)).signed_in("a", "b"), large.client()
     client.create("/some")

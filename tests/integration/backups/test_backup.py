@@ -440,6 +440,7 @@ def _before_each_put(backups: Backups, kind: str, command: str) -> None:
     backups.use_commands("get", "list", "delete", put=put)
 
 
+@pytest.mark.slow("backups")
 def test_follow_sends_transactions_beside_a_refused_or_slow_snapshot(
     backups: Backups, metrics: Metrics, tmp_path: Path
 ) -> None:

@@ -208,6 +208,7 @@ def clear(client):
 
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow("ensembles"))])
+@pytest.mark.slow("ensembles")
 def test_a_follower_agrees_with_the_model_through_elections(seed):
     dice, seen = random.Random(seed), set()
     with Ensemble("ZZZ", **SETTINGS, **keeper.ON) as members, Server(SETTINGS) as reference:

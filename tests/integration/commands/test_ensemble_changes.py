@@ -205,6 +205,7 @@ def test_data_of_another_ensemble_are_never_served(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("lost", [slow(1), 3])
+@pytest.mark.slow("ensembles")
 def test_a_new_machine_gets_the_number_of_a_lost_one(
     kind: type[Server], lost: int, tmp_path: Path, zkd: RunZkd
 ) -> None:

@@ -259,6 +259,7 @@ def acls_of(root: KazooClient, top: str, *names: str) -> list[list[ACL]]:
     return [root.get_acls(top + name)[0] for name in names]
 
 
+@pytest.mark.slow("console")
 def test_a_new_group_is_added_to_each_acl_that_the_user_may_change(
     tab: Tab, root: KazooClient
 ) -> None:

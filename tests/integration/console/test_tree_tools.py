@@ -127,6 +127,7 @@ def test_children_get_the_room_of_an_empty_parent_and_are_sorted(
     expect(names.first).to_have_text("100")
 
 
+@pytest.mark.slow("console")
 def test_a_value_is_found_and_shown_as_text(
     tab: Tab, server: testing.Server, alice: KazooClient
 ) -> None:

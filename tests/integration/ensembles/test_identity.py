@@ -141,6 +141,7 @@ def test_a_voter_whose_loss_was_accepted_votes():
         assert "/witnessed" in seen(two.port)
 
 
+@pytest.mark.slow("ensembles")
 def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
     with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
         one, two, three = ensemble.servers.values()

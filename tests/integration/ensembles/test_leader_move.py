@@ -81,6 +81,7 @@ async def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) ->
             await same_trees(members)
 
 
+@pytest.mark.slow("ensembles")
 def test_the_leadership_returns_to_the_server_that_the_operator_prefers() -> None:
     preferred = {"leader.preferred": "2,1", "leader.preferred.after": "1s"}
     with Ensemble(**preferred) as members:

@@ -160,6 +160,7 @@ def see_reads_alone(members: AsyncEnsemble, owner: wire.Connected) -> wire.Clien
 
 
 @cases("AAA", "ZZZ")
+@pytest.mark.slow("ensembles")
 def test_a_minority_serves_reads_to_those_who_ask(network: Network, kinds: str) -> None:
     async def work(members: AsyncEnsemble) -> None:
         owner = client(members, LONE, timeout_ms=60_000)

@@ -29,6 +29,7 @@ def network() -> Iterator[TwoNetworks]:
 
 
 @cases("ZZZ", "AZZ", slow=["AZZ"])
+@pytest.mark.slow("ensembles")
 async def test_the_loss_of_one_network_is_survived_on_the_other(
     network: TwoNetworks, kinds: str
 ) -> None:

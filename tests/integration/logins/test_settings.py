@@ -63,6 +63,7 @@ def test_the_check_explains_settings_and_reports_the_hooks_error(tmp_path: Path)
     assert rows[f"{KEY}word.file"] == (str(site.secret), "The members' password.")
 
 
+@pytest.mark.slow("logins")
 def test_the_doctor_finds_a_secret_file_that_is_open_or_closed() -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         site = Site(Path(folder))

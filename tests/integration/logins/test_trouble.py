@@ -79,6 +79,7 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
                 until(lambda scheme=scheme: not troubled(scheme) and not problems())
 
 
+@pytest.mark.slow("logins")
 def test_the_check_asks_the_directory_only_on_request(check):
     with Slapd() as slapd:
         slapd.add_user("ann", "secret")

@@ -23,6 +23,8 @@ from tests.harness.secured import is_cut_off, secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 
+pytestmark = pytest.mark.slow("access")
+
 PAGE = (ROOT / "docs" / "secure-ensemble.md").read_text()
 SERVERS = "zk1:2281,zk2:2281,zk3:2281"
 

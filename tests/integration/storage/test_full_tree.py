@@ -95,6 +95,7 @@ def test_deleteall_copes_with_the_limits_of_requests(zookeeper: Server, run_zkd:
 
 
 @pytest.mark.parametrize("observers", [0, slow(1)])
+@pytest.mark.slow("ensembles")
 def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: RunZkd) -> None:
     sizes = [SMALL_MIB + 12] * (3 + observers)
     with on_volumes(Ensemble(3, observers), *sizes) as ensemble:

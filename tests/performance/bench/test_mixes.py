@@ -88,6 +88,7 @@ def test_a_server_gives_the_expected_replies_and_nothing_is_left(server, applica
     ("change", "kind"),
     [({"err": wire.NO_NODE}, "error"), ({"length": 5}, "format"), ({"begins": b"x"}, "data")],
 )
+@pytest.mark.slow("repetitions")
 def test_an_unexpected_reply_is_counted(server, tmp_path, change, kind):
     right = mixes.Step(wire.EXISTS, wire.watched("/"), 68)
     steps = (right, replace(right, **change), right)

@@ -152,6 +152,7 @@ def test_a_restart_keeps_sessions(booted: Machine, zkd: str) -> None:
     pytest.fail(f"no restart of three was in order:\n{log}")
 
 
+@pytest.mark.slow("repetitions")
 def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) -> None:
     booted.run(f"systemctl kill --kill-whom=main -s KILL {zkd}")
     booted.until(f"systemctl show --value -p NRestarts {zkd}", "1")

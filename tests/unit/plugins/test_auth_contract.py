@@ -11,6 +11,8 @@ import pytest
 
 from zkd.testing import AuthCase, AuthProviderContract
 
+pytestmark = pytest.mark.heavy
+
 SOUND = """
 import logging, random, time
 from zkd.plugins.api import *

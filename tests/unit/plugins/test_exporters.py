@@ -27,6 +27,8 @@ from zkd.server.admin.exporters import ExporterRunner
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.render import families
 
+pytestmark = pytest.mark.heavy
+
 DEADLINE_S = 20.0
 
 

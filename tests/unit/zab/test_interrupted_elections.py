@@ -163,6 +163,7 @@ CAUSES = [kill, restart, silence, hand_over, power_cut, snapshots]
 
 @pytest.mark.parametrize("cause", CAUSES)
 @pytest.mark.parametrize(("voters", "stride"), [(3, 13), slow(3, 1), slow(5, 1)])
+@pytest.mark.heavy
 def test_writes_resume_after_one_fault_at_any_step(voters, stride, cause):
     late, seed = [], stride % 2
     for step in range(0, steps_of(voters, seed, cause) + 1, stride):

@@ -32,6 +32,8 @@ from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree import acl, stat
 from zkd.tree.ephemeral import CONTAINER_OWNER
 
+pytestmark = pytest.mark.heavy
+
 VECTORS = Path(__file__).parents[3] / "vectors"
 
 

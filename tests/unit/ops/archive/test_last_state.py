@@ -23,6 +23,8 @@ from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.storage import identity
 
+pytestmark = pytest.mark.heavy
+
 NAMELESS = EnsembleIdentity()
 
 

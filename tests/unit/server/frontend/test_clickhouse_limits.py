@@ -11,6 +11,8 @@ from zkd.base.bus import messages
 from zkd.server.frontend.connections import pipeline, states
 from zkd.server.frontend.reading import streams
 
+pytestmark = pytest.mark.heavy
+
 ON = {"clickhouse.extensions": "true", "memory.budget": "256MB"}
 REQUEST_MAX = 8 << 20
 VALUE = b"v" * 100_000

@@ -19,6 +19,8 @@ from zkd.base.bus.messages import TouchMessage
 from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
 from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED
 
+pytestmark = pytest.mark.heavy
+
 HOUR_S = 3600
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
 

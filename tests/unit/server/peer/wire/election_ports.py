@@ -6,8 +6,9 @@ import asyncio
 import random
 from typing import Any
 
-from net_support import LOCAL, free_port
+from net_support import LOCAL
 
+from tests.harness.servers import free_port
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
@@ -31,7 +32,7 @@ class Group:
     """Some servers' election ports in one loop."""
 
     def __init__(self, sids: tuple[int, ...] = (1, 2, 3), host: str = LOCAL) -> None:
-        self.members = {sid: [(host, free_port(host))] for sid in sids}
+        self.members = {sid: [(host, free_port())] for sid in sids}
         self.events = {sid: Recorder() for sid in sids}
         self.nets: dict[int, ElectionNet] = {}
 

@@ -1,4 +1,4 @@
-"""What the tests of the ports between servers share: event loops, waiting, free ports."""
+"""What the tests of the ports between servers share: event loops, waiting, links."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 import uvloop
 
+from tests.harness.servers import free_port
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.config import Config
 from zkd.server.peer.wire.link import Link
@@ -74,14 +75,6 @@ async def until(condition: Callable[[], object], within_s: float = WITHIN_S) -> 
     while not condition():
         assert time.monotonic() < end, "it did not happen in time"
         await asyncio.sleep(0.002)
-
-
-def free_port(host: str = "127.0.0.1") -> int:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family) as probe:
-        probe.bind((host, 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def has_ipv6() -> bool:

@@ -10,8 +10,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 from election_ports import BACK_OFF, Group, Raw, Recorder
-from net_support import LOCAL, OnLoop, free_port, until
+from net_support import LOCAL, OnLoop, until
 
+from tests.harness.servers import free_port
 from zkd.base.jute.election import encode_initial, frame
 from zkd.server.peer.wire import duplicates as claims
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
@@ -171,7 +172,7 @@ def test_a_late_connection_from_another_interface_is_no_second_server(
 
     async def work() -> None:
         async with Group((1, 2)) as group:
-            group.members[1] = [("127.0.0.2", free_port("127.0.0.2"))]
+            group.members[1] = [("127.0.0.2", free_port())]
             await group.start(1)
             two = await group.start(2, handshake_timeout_s=100.0)
             two.send(1, b"vote")

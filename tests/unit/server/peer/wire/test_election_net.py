@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 from election_ports import Group, security
-from net_support import LOCAL, OnLoop, free_port, has_ipv6, until
+from net_support import LOCAL, OnLoop, has_ipv6, until
 
 from tests.harness.errors import raises
+from tests.harness.servers import free_port
 from zkd.base.system import lookups
 from zkd.server.peer.wire import sockets
 

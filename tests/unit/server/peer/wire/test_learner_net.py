@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 from election_ports import Raw, security
-from net_support import FIRST, LOCAL, Events, OnLoop, Pair, free_port, until
+from net_support import FIRST, LOCAL, Events, OnLoop, Pair, until
 
 from tests.harness.errors import raises
+from tests.harness.servers import free_port
 from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
@@ -24,6 +25,8 @@ from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.storage.txnlog.log import LogWriter
 from zkd.zab.faults import PEER_CLOSED
+
+pytestmark = pytest.mark.heavy
 
 
 def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLoop) -> None:

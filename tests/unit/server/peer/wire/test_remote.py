@@ -21,13 +21,13 @@ from net_support import (
     children,
     contents,
     engine_of,
-    free_port,
     run,
     until,
 )
 
 from tests.harness.data_files import new_generation
 from tests.harness.errors import raises
+from tests.harness.servers import free_port
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode

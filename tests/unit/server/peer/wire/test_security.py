@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_support import FIRST, LOCAL, Events, OnLoop, Pair, free_port, until
+from net_support import FIRST, LOCAL, Events, OnLoop, Pair, until
 
 from tests.harness import certificates
 from tests.harness.certificates import Authority
+from tests.harness.servers import free_port
 from zkd.config.tls import authority
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for

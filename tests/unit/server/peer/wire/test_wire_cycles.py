@@ -14,8 +14,9 @@ from contextlib import suppress
 
 import pytest
 from election_ports import Group, security
-from net_support import LOCAL, Events, MakeConfig, Pair, free_port, run, until
+from net_support import LOCAL, Events, MakeConfig, Pair, run, until
 
+from tests.harness.servers import free_port
 from zkd.base.jute import member_questions
 from zkd.server.peer.wire import login
 from zkd.server.peer.wire.questions import Askers
