@@ -15,6 +15,7 @@ from zkd.base.jute.names import OP_LABELS
 from zkd.server.frontend.reading import long_reads
 from zkd.server.frontend.reading.reads import SLICE_NAMES
 from zkd.server.frontend.reporting.costs import FIELDS, RECENT_MAX
+from zkd.telemetry.metrics.cost import UNIT
 from zkd.telemetry.status.top import top_lists
 
 STAT = 68
@@ -56,6 +57,21 @@ def test_the_cached_reads_of_a_batch_are_each_charged_once(front: InOneProcess) 
     client = front.client()
     client.batch(GET, GET, (wire.PING, b""))
     assert usage(client) == (3, 2 * (7 + 4 + STAT))
+
+
+def test_a_cached_read_is_recorded_if_it_is_sampled_or_followed(front: InOneProcess) -> None:
+    front.client().ask(*create("/a"))
+    front.client().ask(*GET)
+    client, sampler = front.client(), front.frontend.reporters.costs.sampler
+    weight, row = UNIT + 7 + 4 + STAT, ("GETD", "/a", 1, 7, 4 + STAT)
+    sampler.left = 3 * weight - 1
+    client.batch(GET, GET)
+    assert sampler.left == weight - 1
+    client.batch(GET)
+    assert recent(client) == [row]
+    sampler.left = 3 * weight
+    client.batch(GET)
+    assert (recent(client), sampler.left) == ([row] * 2, 2 * weight)
 
 
 def test_a_long_read_is_charged_once(front: InOneProcess) -> None:
