@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import islice
 from pathlib import Path
@@ -25,9 +25,11 @@ from zkd.ops.client.target import Target
 from zkd.ops.client.trees import past_tree, subtree_nodes
 from zkd.ops.diagnosis.changed_words import changed_words
 from zkd.ops.diagnosis.znodes import DiffCounts, differences
+from zkd.plugins.api import SnapshotNode
 from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
 
+REPORT_ZNODES: Final = 10_000
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""
 LONG_LINE: Final = 120
@@ -125,13 +127,15 @@ def diff(
         with (
             _tree_at(points[0], path, quiet=as_json) as first,
             _tree_at(points[1], path, quiet=as_json) as second,
+            bar(as_json) as progress,
         ):
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is a znode path, and CONFIG comes after it: zkd diff A B / CONFIG"
                 raise OperatorError(
                     "this znode did not exist at either point in time", path, mend, code="no_node"
                 )
-            changes = differences(subtree_nodes(first, path), subtree_nodes(second, path), counts)
+            old_nodes = _reported_nodes(first, path, progress)
+            changes = differences(old_nodes, subtree_nodes(second, path), counts)
             if as_json:
                 where = Path(source.where)
                 trees = {"a": (where, first.zxid), "b": (where, second.zxid)}
@@ -149,6 +153,16 @@ def diff(
                 )
     if counts.differ:
         raise SystemExit(1)
+
+
+def _reported_nodes(
+    tree: TreeReader, path: str, progress: Callable[[str, int, int], None]
+) -> Iterator[SnapshotNode]:
+    """Yield the znodes of a subtree, and report the progress if there are many."""
+    for done, node in enumerate(subtree_nodes(tree, path), 1):
+        if done % REPORT_ZNODES == 0:
+            progress("znodes", done, tree.node_count if path == "/" else 0)
+        yield node
 
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:

@@ -258,6 +258,8 @@ def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) 
 
     If SERVER is a snapshot or a data directory, no running server is needed, and Listing refers to
     the default jute.maxbuffer.
+
+    The totals of / omit /zookeeper. The exit status is 1 if an ACL hides a part of the subtree.
     """
     usages = Usages(path, depth)
     if (stored := _files_to_read(target, files)) is None:

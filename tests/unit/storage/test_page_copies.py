@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness.variants import slow
 from tests.harness.wire import RAW_STAT
+from zkd.base.jute.txn import HEADER
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.repair import check
 from zkd.storage.snapshots.snapshot import restore_tree
@@ -22,6 +23,7 @@ from zkd.storage.treefile.copying import as_generation, can_copy_pages, copy_pag
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.verification import verify_pages
+from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.tree import acl
 from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings
@@ -218,6 +220,22 @@ def test_a_restored_copy_has_a_digest_and_nothing_of_the_other_server(
     with closing(TreeReader(copy)) as reader:
         assert (reader.id, reader.generation) == (b"i" * 16, 2)
         assert {"log_dir", "based"}.isdisjoint(schema.read_meta(reader.db))
+
+
+def test_the_progress_of_a_copy_ends_at_its_znodes(tree: Path) -> None:
+    seen = []
+    with closing(TreeReader(tree)) as reader:
+        copy_pages(reader, tree.with_name("copy"), lambda db: None, lambda *at: seen.append(at))
+    assert seen[-1] == (reader.node_count, reader.node_count)
+
+
+def test_the_progress_of_a_log_counts_transactions_across_epochs(tmp_path: Path) -> None:
+    seen = []
+    with closing(LogWriter(tmp_path / "log", cache_bytes=0)) as log:
+        log.append([(zxid, HEADER.pack(0, 0, zxid, 0, 0)) for zxid in (1 << 32 | 1, 2 << 32 | 1)])
+        with closing(LogReader(log.path)) as reader:
+            check.check_log(reader, log.meta, lambda *at: seen.append(at))
+    assert seen == [("log", 1, 2), ("log", 2, 2)]
 
 
 def test_progress_is_reported_while_free_pages_are_cut_off(tree: Path) -> None:

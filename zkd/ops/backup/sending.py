@@ -450,12 +450,11 @@ class Sender:
         scratch, size = self._destination.state.scratch, self._require_room(server)
 
         def watch(sent: int) -> None:
-            self._progress("snapshot", sent, max(sent, size))
+            self._progress("snapshot bytes", sent, max(sent, size))
 
-        self._progress("snapshot", 0, size)
-        copied = partial(self._progress, "copy")
+        copied = partial(self._progress, "znodes")
         file = server.put_snapshot(catalog, scratch / "tree", watch, timeline=name, progress=copied)
-        self._progress("snapshot", size, size)
+        self._progress("snapshot bytes", size, size)
         return file
 
     # -- the end of a round --------------------------------------------------------------------

@@ -31,7 +31,7 @@ from zkd.storage.repair.agreement import (
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import OMITTED
 from zkd.storage.treefile.verification import in_znodes, verify_pages
-from zkd.storage.txnlog.log import LogMeta, LogReader, follows
+from zkd.storage.txnlog.log import LogMeta, LogReader, count_between, follows
 from zkd.storage.txnlog.mark import MarkClaims, read_mark
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
@@ -255,8 +255,8 @@ def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFin
     where = str(log.path)
     gaps = []
     before, end = meta.purged_to, log.last()
-    total = end - before
-    for done, (zxid, _) in enumerate(log.read(before, end)):
+    done = 0
+    for done, (zxid, _) in enumerate(log.read(before, end), 1):
         if not follows(zxid, before):
             gaps.append(
                 FileFinding(
@@ -264,9 +264,9 @@ def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFin
                 )
             )
         before = zxid
-        if done % SLICE == 0:
-            progress("log", done, total)
-    progress("log", total, total)
+        if done % SLICE == 1:
+            progress("log", done, done + count_between(zxid, end))
+    progress("log", done, done)
     return gaps
 
 

@@ -31,7 +31,6 @@ from zkd.storage.treefile.copying import as_generation, copy_pages, finish_gener
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow, remove_tree
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import EMPTY_NODES, read_meta
-from zkd.storage.treefile.verification import in_znodes
 from zkd.storage.txnlog.log import LogReader
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
@@ -221,7 +220,7 @@ def restore_tree(
 ) -> Path:
     """Copy a snapshot to tree-`generation`.db of the log `tree_id`, and return the synced file."""
     path = tree_path(folder, generation)
-    report = in_znodes(partial(progress, "copy"), reader.node_count)
+    report = partial(progress, "copy")
     remove_tree(path)
     if verified := copy_pages(reader, path, as_generation(generation, tree_id, settings), report):
         try:

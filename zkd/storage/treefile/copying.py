@@ -24,7 +24,13 @@ from zkd.storage.treefile.btree import REPORT_PAGES
 from zkd.storage.treefile.generation import remove_tree, sync_generation
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.stored_settings import settle_owners
-from zkd.storage.treefile.verification import PageProgress, VerifiedTree, quiet, verify_pages
+from zkd.storage.treefile.verification import (
+    PageProgress,
+    VerifiedTree,
+    in_znodes,
+    quiet,
+    verify_pages,
+)
 from zkd.tree.settings import TreeSettings
 
 RUN_PAGES: Final = budget.PAGE_RUN.most // database.PAGE_BYTES
@@ -63,12 +69,14 @@ def copy_pages(
     tree: TreeReader, path: Path, edit: Edit, progress: PageProgress = quiet
 ) -> VerifiedTree | None:
     """Write a verified copy of a tree to a missing or empty file, without syncing it. Returns None,
-    and leaves no file, if the caller must copy rows instead. Raises OSError and apsw errors."""
-    verified = None
+    and leaves no file, if the caller must copy rows instead. `progress` counts znodes. Raises
+    OSError and apsw errors."""
+    verified, report = None, in_znodes(progress, tree.node_count)
     try:
         if can_copy_pages(tree):
-            write_runs(path, read_runs(tree, lambda done, of: progress(done, 2 * of)))
-            verified = finish_copy(path, edit, lambda done, of: progress(of + done, 2 * of))
+            write_runs(path, read_runs(tree, lambda done, of: report(done, 2 * of)))
+            verified = finish_copy(path, edit, lambda done, of: report(of + done, 2 * of))
+            report(1, 1)
     finally:
         if verified is None:
             remove_tree(path)

@@ -25,7 +25,7 @@ def test_slow_snapshots_in_a_row_leave_time_for_removals(
     monkeypatch.setattr(
         sender,
         "_progress",
-        lambda job, *_: job != "snapshot" or copied.touch() or until(release.exists),
+        lambda job, *_: job != "snapshot bytes" or copied.touch() or until(release.exists),
     )
     with destination_of(machine.config).state.locked(""):
         try:
