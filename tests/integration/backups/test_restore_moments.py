@@ -24,6 +24,7 @@ from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.ops.archive.history import time_text
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
+from zkd.ops.archive.packing import zstd
 from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.testing import Server
 
@@ -320,6 +321,7 @@ def test_missing_and_cut_files_are_named(
     (archive / segments[1].name).write_bytes(segments[1].read_bytes())
     assert_fails(run_zkd(*restore), "moment_unavailable")
     whole = segments[0].read_bytes()
+    whole = whole[: zstd.get_frame_size(whole)]  # a restore does not need the index that may follow
     at = min(200, len(whole) - 10)  # on a busy machine, the segment has only one transaction
     flipped = whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
     for damaged, said in ((whole[:-5], "incomplete"), (b"", "incomplete"), (flipped, "damaged")):
