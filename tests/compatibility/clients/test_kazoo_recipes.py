@@ -179,6 +179,7 @@ def test_children_watch_ends_at_the_last_list(connect: Connect, path: str) -> No
     until(lambda: seen[-1] == {str(number) for number in range(1, 50, 2)})
 
 
+@pytest.mark.slow("clients")
 def test_patient_children_watch_waits_until_it_is_quiet(connect: Connect, path: str) -> None:
     client = connect()
     client.create(path)

@@ -27,6 +27,7 @@ def printed(
 @pytest.mark.parametrize(
     "client", [one if one == NEWEST else slow(one, suite="clients") for one in CLIENTS]
 )
+@pytest.mark.slow("clients")
 def test_a_client_prints_the_same(printed: dict[str, dict[str, list[str]]], client: str) -> None:
     """`pytest -rP` shows the transcript."""
     ours, theirs = printed[ZKD][client], printed[APACHE][client]

@@ -202,6 +202,7 @@ def test_a_stale_pid_file_and_a_restart(site: Site) -> None:
     assert lives(int(pid_file.read_text()))
 
 
+@pytest.mark.slow("clients")
 def test_starts_that_fail(site: Site) -> None:
     site.configure("tickTime=soon", name="bad.cfg")
     variables = {"START_FAILS": "1", "ZOOPIDFILE": str(site.pid_file)}
@@ -419,6 +420,7 @@ def test_no_server_remains_without_its_pid_file(own: Site) -> None:
     assert own.server("status") == own.status(NOT_RUNNING)
 
 
+@pytest.mark.slow("clients")
 def test_the_habits_of_other_scripts_keep_working(site: Site) -> None:
     pid = site.start()
     searched = f"org.apache.zookeeper.server.quorum.QuorumPeerMain {site.folder}/.*conf/zoo.cfg"

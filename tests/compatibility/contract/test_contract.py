@@ -92,6 +92,7 @@ def test_codes_of_errors(promised: Surface) -> None:
 
 
 @pytest.mark.heavy
+@pytest.mark.slow("repetitions")
 def test_the_next_record_will_have_the_codes() -> None:
     assert {"log_corrupt", "unknown_key", "no_leader", "bad_version"} <= set(surface.codes())
 

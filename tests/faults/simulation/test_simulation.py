@@ -67,6 +67,7 @@ def test_members_may_change_meanwhile(seeds: int) -> None:
 
 
 @pytest.mark.parametrize("seeds", [10, slow(40)])
+@pytest.mark.slow("repetitions")
 def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
     """In the files of all servers or of some, and restart them in any order."""
     counts: Counter[str] = Counter()
@@ -238,6 +239,7 @@ def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing() -> N
 
 
 @pytest.mark.parametrize(("seed", "emptied"), [(101434, 2), (102694, 2), (137241, 1)])
+@pytest.mark.slow("repetitions")
 def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied):
     result = run(seed)
     assert (result.failure, result.counts["emptied observers"]) == (None, emptied)

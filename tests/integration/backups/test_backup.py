@@ -393,6 +393,7 @@ def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     assert backups.json("verify")["restored"]["digest_equal"]
 
 
+@pytest.mark.slow("backups")
 def test_follow_outlasts_restarts_restores_and_an_absent_destination(
     run_zkd: RunZkd, zookeeper: Server, tmp_path: Path
 ) -> None:
@@ -535,6 +536,7 @@ def test_folders_that_were_put_back_begin_another_timeline(
     assert second.json("verify")["good"]
 
 
+@pytest.mark.slow("backups")
 def test_members_and_an_observer_share_a_destination(
     run_zkd: RunZkd, zookeeper_ensemble: Any, tmp_path: Path
 ) -> None:

@@ -200,6 +200,7 @@ def test_the_timeline_marks_an_event_in_the_future(
     assert ["future" in line for line in shown] == [True, False]
 
 
+@pytest.mark.slow("ensembles")
 def test_top_in_a_terminal_survives_a_restart(server: testing.Server) -> None:
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (48, 80))  # room for the three events of a restart

@@ -31,6 +31,7 @@ def hosts_of(ensemble: Ensemble) -> str:
     return ",".join(server.hosts for server in ensemble.servers.values())
 
 
+@pytest.mark.slow("ensembles")
 def test_all_restart_under_load_and_the_leader_is_last(tmp_path: Path, run_zkd: RunZkd) -> None:
     with Ensemble(3, 1) as ensemble, operator(tmp_path, restarts(ensemble)) as order:
         leader, hosts = ensemble.leader(), hosts_of(ensemble)

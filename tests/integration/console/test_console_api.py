@@ -389,6 +389,7 @@ def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
     assert "zkd" in facts[1]["version"]
 
 
+@pytest.mark.slow("console")
 def test_in_an_ensemble(tmp_path: Path) -> None:
     def codes() -> list[str]:
         return [one["code"] for one in leader.get("/overview")["problems"]]

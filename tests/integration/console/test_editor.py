@@ -18,7 +18,10 @@ from tests.integration.console.browser import Tab, check_clean, chromium
 from tests.integration.console.old_values import forget_history
 from zkd import testing
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = [
+    pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing"),
+    pytest.mark.slow("console"),
+]
 
 SHARDS = {
     f"shard{n}": {"state": "recovering" if n == 120 else "active", "id": 2**63 + n}
@@ -77,7 +80,6 @@ def save(tab: Tab, version: int) -> None:
     tab.shows(f"Saved as version {version}")
 
 
-@pytest.mark.slow("console")
 def test_one_word_of_an_old_compact_value_is_edited_compared_and_undone(
     tab: Tab, client: KazooClient
 ) -> None:
@@ -181,7 +183,6 @@ def test_the_syntax_follows_the_name_or_else_the_text(tab: Tab) -> None:
         assert tab.page.evaluate(CALL, ["syntaxOf", path, text]) == syntax, text
 
 
-@pytest.mark.slow("console")
 def test_the_data_of_a_new_child_is_recognized_and_formatted(tab: Tab, client: KazooClient) -> None:
     tab.open("tree", path="/")
     tab.button("New child").click()

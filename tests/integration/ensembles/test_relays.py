@@ -62,6 +62,7 @@ async def counts_observers(members: AsyncEnsemble, count: int) -> None:
     await until_async(counted, WITHIN_S, members.tails)
 
 
+@pytest.mark.slow("ensembles")
 async def test_a_relay_feeds_its_region_and_is_replaced() -> None:
     """The observers start empty. The relay is killed, and its return displaces no one."""
     settings = ONE_VOTER | {"region.east": "2,3,4"}

@@ -349,6 +349,7 @@ def in_tree_file(server, path):
         return tree.node(path) is not None
 
 
+@pytest.mark.slow("ensembles")
 def test_a_snapshot_costs_only_the_connections_that_would_miss_something():
     with wired(far=(1,), forceSnapshotSync="true", **PATIENT) as (ensemble, lines):
         port = ensemble.servers[1].port

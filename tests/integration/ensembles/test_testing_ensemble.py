@@ -95,6 +95,7 @@ def test_the_client_ports_can_be_chosen() -> None:
         assert ensemble.client().exists("/") is not None
 
 
+@pytest.mark.slow("ensembles")
 def test_a_chosen_port_that_is_taken_is_reported() -> None:
     ports = stable_ports(2)
     with socket.create_server(("127.0.0.1", ports[1])):

@@ -56,6 +56,7 @@ async def change(members: AsyncEnsemble, order: Iterable[int], settings: dict[st
 
 
 @cases("ZZZ", "AAZ", "AZZ", slow=("ZZZ", "AZZ"))
+@pytest.mark.slow("ensembles")
 async def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None:
     """With zkd and Apache ZooKeeper leading; a snapshot goes over TLS, too."""
     async with AsyncEnsemble(kinds, settings=stores | TLS) as members:

@@ -25,6 +25,8 @@ from tests.integration.monitoring.apache_metrics import (
 )
 from zkd.testing.throwaway import Server
 
+pytestmark = pytest.mark.slow("ensembles")
+
 OBSERVER = 4
 
 

@@ -23,6 +23,8 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.server.admin.metrics import MemoryWatch
 
+pytestmark = pytest.mark.slow("repetitions")
+
 FILES = sorted((CONF / "grafana" / "dashboards").glob("*.json"))
 DASHBOARDS = {file.stem: json.loads(file.read_text()) for file in FILES}
 VALUES = {

@@ -97,6 +97,7 @@ def hops(root: Span, children: list[Span]) -> list[str]:
     return [child.name for child in children]
 
 
+@pytest.mark.slow("repetitions")
 def test_one_server_configured_by_variables(
     collector: Collector, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -134,6 +134,7 @@ def test_members_serve_while_the_name_of_a_third_is_looked_up(tmp_path, environm
         assert "(absent.invalid)" in logs_in(tmp_path)
 
 
+@pytest.mark.slow("repetitions")
 def test_the_reverse_lookup_of_one_client_delays_no_other(tmp_path, environment) -> None:
     names = {"ssl.clientHostnameVerification": "true", "ssl.allowReverseDnsLookup": "true"}
     kind = Kind("x509", TLS | ALL_WORDS | names)

@@ -30,6 +30,8 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 
+pytestmark = pytest.mark.slow("repetitions")
+
 ROOT = Path(__file__).parents[3]
 BUILT = (
     "pyproject.toml", "hatch_build.py", "README.md", "LICENSE",

@@ -96,6 +96,7 @@ def test_what_follows_a_login_waits_for_it() -> None:
         client.close()
 
 
+@pytest.mark.slow("repetitions")
 def test_a_client_that_reads_slowly_keeps_its_session() -> None:
     """It asks for more than it can take within its timeout, and goes on to say that it lives."""
     with testing.server(tickTime=500, minSessionTimeout=6000) as server:

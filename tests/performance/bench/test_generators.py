@@ -23,6 +23,8 @@ from zkd.base.errors import OperatorError
 from zkd.cli import bench
 from zkd.ops.client import load as benchload
 
+pytestmark = pytest.mark.slow("repetitions")
+
 SECONDS = (0.2, 1.0, 5.0)
 """So long is measured; the first will do, unless the machine stands still just then."""
 WORKLOADS = (

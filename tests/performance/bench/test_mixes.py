@@ -14,6 +14,8 @@ from tests.performance.bench import clickhouse, generator, mixes
 from tests.performance.bench.generator import Case, Timing
 from zkd import testing
 
+pytestmark = pytest.mark.slow("repetitions")
+
 
 @pytest.fixture(scope="module")
 def server():
@@ -43,7 +45,6 @@ def shares(mix, measure):
     return {op: measure(played[op]) / total if op in played else 0 for op in mixes.PLAYED}
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("application", mixes.WORKLOADS)
 def test_a_lap_has_the_shape_of_the_recorded_mix(application):
     recorded = mixes.recorded(application)
@@ -62,7 +63,6 @@ def test_a_lap_has_the_shape_of_the_recorded_mix(application):
             assert theirs[key]["p10"] <= ours[key]["p50"] <= theirs[key]["p90"], (op, key)
 
 
-@pytest.mark.slow("repetitions")
 def test_the_multis_of_clickhouse_have_the_recorded_parts_and_succeed():
     lap = list(mixes.Planner(clickhouse.MIX, 3).lap())
     played = summary(lap)
@@ -75,7 +75,6 @@ def test_the_multis_of_clickhouse_have_the_recorded_parts_and_succeed():
     assert len(failed) < 5
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("application", mixes.WORKLOADS)
 def test_a_server_gives_the_expected_replies_and_nothing_is_left(server, application):
     result = generator.run(server.hosts, Case(application, 2), Timing(1.0, 0.0))
@@ -88,7 +87,6 @@ def test_a_server_gives_the_expected_replies_and_nothing_is_left(server, applica
     ("change", "kind"),
     [({"err": wire.NO_NODE}, "error"), ({"length": 5}, "format"), ({"begins": b"x"}, "data")],
 )
-@pytest.mark.slow("repetitions")
 def test_an_unexpected_reply_is_counted(server, tmp_path, change, kind):
     right = mixes.Step(wire.EXISTS, wire.watched("/"), 68)
     steps = (right, replace(right, **change), right)
