@@ -136,9 +136,11 @@ spec:
         {{- end }}
       volumes:
         - {name: scripts, configMap: {name: {{ include "zkd.fullname" . }}-files}}
+        {{- /* The volumes on disk have no sizeLimit. The kubelet enforces one by eviction, which
+        would hit all members together, because they hold the same tree. */}}
         - {name: tmp, emptyDir: {}}
         {{- if $secrets }}
-        - {name: credentials, emptyDir: {medium: Memory}}
+        - {name: credentials, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
         - name: secrets
           projected:
             defaultMode: 288  # 0440
