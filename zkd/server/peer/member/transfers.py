@@ -120,6 +120,10 @@ class SyncTransfers:
             if link in self._remote.opening:
                 zxid = await self._remote.send_snapshot(link)
             else:
+                # A learner that gets damaged pages returns only to a leader. A relay or an
+                # observer master must notice its damage at the first attempt, by reading znodes.
+                if self._driver.leader() is None:
+                    link.allows_pages = False
                 zxid = await send_snapshot(link, self._settings)
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"the snapshot cannot be sent: {e}")

@@ -170,7 +170,7 @@ class Link(asyncio.Protocol):
         self.snapshot_process: Any = None
         """The asyncio process that was started to encode a snapshot for this link, or None."""
         self.allows_pages = False
-        """Whether the learner has asked for the tree file's pages, should it need a snapshot."""
+        """Whether a snapshot may consist of the tree file's pages. The learner must ask for it."""
         self.send_timeout = SendTimeout(loop)
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
