@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import threading
 from contextlib import closing
 from dataclasses import replace
 from unittest.mock import Mock
@@ -18,10 +19,14 @@ from storage_model import Model, dump, expected, open_engine, work_until
 from tests.harness.disks import fill, mounted
 from zkd import config as configuration
 from zkd.base.bus.txns import rows_of
+from zkd.base.errors import OperatorError
 from zkd.config.derived import storage_settings
+from zkd.ops.archive import recording
 from zkd.ops.archive.names import SegmentFile
+from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.space import archives_of
 from zkd.server.storage.warnings import EarlyWarnings
+from zkd.storage import database
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.retention import by_hand_mark
@@ -134,6 +139,55 @@ def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
         engine.add_pending(rows)
         work_until(engine, lambda: engine.tree.zxid >= model.zxid - 20)
     assert_whole(disk, model)
+
+
+@heavy
+def test_a_wal_that_is_emptied_during_a_measurement_takes_no_room(disk, monkeypatch):
+    model, meeting = Model(), threading.Barrier(2, timeout=30)
+    cut_wal, statvfs = database.cut_wal, os.statvfs
+
+    def cut_on_order(db, wait_ms):
+        if db is not engine.tree.db:
+            return cut_wal(db, wait_ms)
+        meeting.wait()
+        is_empty = cut_wal(db, wait_ms)
+        meeting.wait()
+        return is_empty
+
+    def statvfs_then_cut(folder):
+        before = statvfs(folder)
+        meeting.wait()
+        meeting.wait()
+        return before
+
+    with closing(started(disk)) as engine, monkeypatch.context() as patch:
+        patch.setattr(database, "cut_wal", cut_on_order)
+        engine.append([model.create(f"/n{number}", bytes(100_000)) for number in range(40)])
+        work_until(engine, lambda: meeting.n_waiting)
+        engine.space.measure(engine.keeper, engine.tree)
+        room = engine.room_bytes
+        patch.setattr(os, "statvfs", statvfs_then_cut)
+        engine.space.measure(engine.keeper, engine.tree)
+        assert engine.room_bytes > room - MB
+
+
+@heavy
+def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatch):
+    monkeypatch.setattr(recording, "MEASURE_S", 0.0)
+    model = Model()
+    with closing(started(disk)) as engine:
+        write(engine, [model.create(f"/n{number}", bytes(100_000)) for number in range(40)])
+    keys = {"dataDir": str(disk / "data"), "dataLogDir": str(disk / "log"), "clientPort": "1"}
+    config = configuration.load(None, keys)
+    limits = recording.limits_of(config)
+    with closing(
+        ServerTimeline(config.data_dir, config.data_log_dir, omit=config.history_omit)
+    ) as timeline:
+        timeline.store.remove(recording.add_snapshot(timeline, config, limits).name)
+        (disk / "growth").write_bytes(bytes(2 * limits.scratch - 5 * MB))
+        with pytest.raises(OperatorError, match="the tree needs the space"):
+            recording.add_snapshot(timeline, config, limits)
+        assert timeline.store.names() == []
 
 
 @heavy

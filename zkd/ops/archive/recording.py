@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -25,6 +26,8 @@ from zkd.storage.space.rule import divide
 
 PACKED_AT_BEST: Final = 10
 """The best compression ratio that is expected for a tree's file."""
+MEASURE_S: Final = 0.2
+"""The pause between two measurements of the volume while the tree is copied."""
 
 _LOCAL: Final = ("localhost", "::1", "0.0.0.0", "::")
 
@@ -114,18 +117,30 @@ def needs_snapshot(timeline: ServerTimeline, base: SnapshotFile, limits: History
     return snapshot_is_due(base, above, sizes, timeline.node_count, limits, now_ms())
 
 
-def add_snapshot(timeline: ServerTimeline, limits: HistoryLimits) -> SnapshotFile:
-    """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
+def add_snapshot(timeline: ServerTimeline, config: Config, limits: HistoryLimits) -> SnapshotFile:
+    """Copy the server's tree into its history. The copy is given up before it keeps the tree from
+    growing. Raises OperatorError, SnapshotTooLarge, OSError."""
+    plain, measure_at = 0, 0.0
     with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
         if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, limits.scratch):
             raise SnapshotTooLarge(limits, timeline.store.where)
 
+    def require_room(*_: int) -> None:
+        nonlocal measure_at
+        if time.monotonic() < measure_at:
+            return
+        if divide(survey_of(config).history).room < plain // 2:
+            what = "the copy of the tree was given up, because the tree needs the space"
+            raise OperatorError(what, timeline.store.where, "free up disk space", code="disk_full")
+        measure_at = time.monotonic() + MEASURE_S
+
     def watch(written: int) -> None:
+        require_room()
         if written > limits.snapshot_bytes:
             raise SnapshotTooLarge(limits, timeline.store.where)
 
-    return timeline.put_snapshot(timeline.store, watch=watch)
+    return timeline.put_snapshot(timeline.store, watch=watch, progress=require_room)
 
 
 def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:

@@ -300,7 +300,7 @@ class Recorder:
         began = time.monotonic()
         try:
             recording.begin(timeline, origin_of(self._config))
-            snapshot = recording.add_snapshot(timeline, limits)
+            snapshot = recording.add_snapshot(timeline, self._config, limits)
         except SnapshotUnavailable:
             self._upkeep_at = began + RETRY_S
             return False
