@@ -128,12 +128,9 @@ def add_snapshot(timeline: ServerTimeline, config: Config, limits: HistoryLimits
 
     def require_room(*_: int) -> None:
         nonlocal measure_at
-        if time.monotonic() < measure_at:
-            return
-        if divide(survey_of(config).history).room < plain // 2:
-            what = "the copy of the tree was given up, because the tree needs the space"
-            raise OperatorError(what, timeline.store.where, "free up disk space", code="disk_full")
-        measure_at = time.monotonic() + MEASURE_S
+        if time.monotonic() >= measure_at:
+            _require_room(config, plain // 2, timeline.store.where)
+            measure_at = time.monotonic() + MEASURE_S
 
     def watch(written: int) -> None:
         require_room()
@@ -141,6 +138,17 @@ def add_snapshot(timeline: ServerTimeline, config: Config, limits: HistoryLimits
             raise SnapshotTooLarge(limits, timeline.store.where)
 
     return timeline.put_snapshot(timeline.store, watch=watch, progress=require_room)
+
+
+def _require_room(config: Config, needed: int, where: str) -> None:
+    """Raise OperatorError unless the tree can grow by `needed` bytes. A lack is measured twice,
+    because the bytes of a file that is being truncated count as taken."""
+    for pause_s in (0.0, MEASURE_S):
+        time.sleep(pause_s)
+        if divide(survey_of(config).history).room >= needed:
+            return
+    what = "the copy of the tree was given up, because the tree needs the space"
+    raise OperatorError(what, where, "free up disk space", code="disk_full")
 
 
 def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:

@@ -48,7 +48,7 @@ class Steward:
         self.measure_at = 0.0
         self.measure_bytes = 0
         """The next measurement is due at this monotonic time, or after this many appended bytes."""
-        self._free = self._tree_wal = 0
+        self._free = self._tree_bytes = self._wal_bytes = 0
 
     def measure(self, keeper: LogKeeper, tree: TreeWriter) -> None:
         """Measure the volumes, trim the archives, and give the log and the tree their limits."""
@@ -61,11 +61,12 @@ class Steward:
         except OSError:  # the engine notices a removed directory
             self.is_behind = False
             return
-        if tree.busy and tree.is_cutting and survey.tree_wal < max(1, self._tree_wal):
-            # The thread is emptying the WAL, whose bytes may be neither in the file nor free yet.
+        shrank = survey.tree.tree < self._tree_bytes or survey.tree_wal < max(1, self._wal_bytes)
+        if shrank and tree.busy and tree.is_cutting:
+            # The thread is truncating a file, whose bytes may not be free yet.
             self.measure_at = now + HURRIED_S
             return
-        self._tree_wal = survey.tree_wal
+        self._tree_bytes, self._wal_bytes = survey.tree.tree, survey.tree_wal
         zxid = tree.pages_zxid
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
