@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base import budget
 from zkd.server.peer.member.leader import LeaderRole
+from zkd.zab.leading.learner_handler import HandlerPhase
 from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
@@ -29,6 +30,10 @@ RATION_BYTES: Final = 2 << 20
 """The growth of the backlog per second while a leader waits for a follower: 1 MB of data."""
 MARGIN_BYTES: Final = 512 << 20
 """Writes slow down when a follower is this close to the purge, or needs a fourth of a small log."""
+TIGHT_LOG_BYTES: Final = 64 << 20
+"""Below this size of the log, writes slow down for a follower's whole synchronization. The changes
+that the tree file lacks at the start of a snapshot can already fill such a log."""
+_SYNCHRONIZING: Final = (HandlerPhase.SNAPSHOT, HandlerPhase.SYNC)
 
 
 class FlowControl:
@@ -100,10 +105,12 @@ class FlowControl:
 
     def _extend_joins(self) -> bool:
         """Give time to the learners that still read from the log after their synchronization.
-        Return whether writes should wait for a follower among them."""
-        has_follower = False
+        Return whether writes should wait for a follower that is joining."""
+        has_follower, is_tight = False, self.log_bytes < TIGHT_LOG_BYTES
         for handler, link in self._handlers():
-            if handler.extend_join(link.writer.deferred_bytes > 0) and not handler.observer:
+            is_ending = handler.extend_join(link.writer.deferred_bytes > 0)
+            is_at_risk = is_tight and handler.phase in _SYNCHRONIZING
+            if (is_ending or is_at_risk) and not handler.observer:
                 has_follower = True
         return has_follower
 
