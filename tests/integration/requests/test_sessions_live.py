@@ -212,6 +212,7 @@ def test_a_container_is_not_removed_for_a_client(
     )
     sender.wait_closed()
     sender.drop()
+    until(lambda: stat(client, "/container"))  # a sync can overtake an unacknowledged write
     assert client.call(wire.SYNC, wire.text("/"))[0] == 0
     assert stat(client, "/container") is not None
     assert stat(client, "/container/behind") is None
