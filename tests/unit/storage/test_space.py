@@ -25,6 +25,7 @@ from zkd.ops.archive import recording
 from zkd.ops.archive.names import SegmentFile
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.space import archives_of
+from zkd.ops.archive.store import FolderStore
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage import database
 from zkd.storage.repair.check import check
@@ -188,6 +189,21 @@ def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatc
         with pytest.raises(OperatorError, match="the tree needs the space"):
             recording.add_snapshot(timeline, config, limits)
         assert timeline.store.names() == []
+
+
+@heavy
+def test_a_copy_that_the_history_has_yet_to_give_up_takes_no_room(disk):
+    history = FolderStore(disk / "data" / "history")
+    history.path.mkdir(parents=True)
+    config = configuration.load(None, {"dataDir": str(disk / "data"), "clientPort": "1"})
+    with history.partial("tree") as copy:
+        copy.touch()
+        with closing(started(disk, archives=archives_of(config))) as engine:
+            engine.space.measure(engine.keeper, engine.tree)
+            room = engine.room_bytes
+            copy.write_bytes(bytes(4 * MB))
+            engine.space.measure(engine.keeper, engine.tree)
+            assert engine.room_bytes > room - MB
 
 
 @heavy

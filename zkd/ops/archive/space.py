@@ -32,6 +32,7 @@ PAUSE: Final = 500
 RETRY_S: Final = 60.0
 """How long a directory counts as empty after one of its files could not be removed."""
 _HISTORY: Final = re.compile(r"[0-9a-f]{8}-(tree|txns)-[-0-9a-f]+\.zst")
+_DRAFT: Final = re.compile(r"\.tree\.\d+\.part")
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.zkd|)(\.gz|\.snappy)?")
 
 
@@ -42,6 +43,7 @@ class _Folder:
         self._path, self._pattern = path, pattern
         self._sizes: dict[str, int] = {}
         self._size = 0
+        self._drafts: list[str] = []
         self._listed: float | None = None
         """The modification time of the directory for which `_sizes` is valid."""
         self._list_at = 0.0
@@ -50,6 +52,16 @@ class _Folder:
         if time.monotonic() >= self._list_at:
             self._list()
         return self._size
+
+    def draft_bytes(self) -> int:
+        with suppress(OSError):
+            return sum(file_bytes(self._path / name) for name in self._drafts)
+        return 0
+
+    def _names(self) -> list[str]:
+        names = os.listdir(self._path)  # noqa: PTH208  a Path for each name is slow
+        self._drafts = list(filter(_DRAFT.fullmatch, names))
+        return names
 
     def _list(self) -> None:
         began, known, before = time.thread_time(), self._sizes, self._listed
@@ -62,7 +74,7 @@ class _Folder:
                 if changed == before
                 else {
                     name: known.get(name) or file_bytes(f"{self._path}/{name}")
-                    for name in os.listdir(self._path)  # noqa: PTH208  a Path for each name is slow
+                    for name in self._names()
                     if name in known or self._pattern.fullmatch(name)
                 }
             )

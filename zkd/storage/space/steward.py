@@ -77,6 +77,8 @@ class Steward:
         of_tree = divide(survey.tree, keeps_log=keeps_log, is_needed=self.is_log_needed)
         of_log = divide(survey.log, keeps_log=keeps_log, is_needed=self.is_log_needed)
         self.room_bytes = of_tree.room + max(0, reusable)
+        if survey.history is survey.tree:  # the admin process may be slow to give up its copy
+            self.room_bytes += min(survey.drafts, of_tree.reserve // 2)
         self.room_after = (zxid, self.room_bytes + tree.pinned_bytes)
 
         is_tight = of_tree.room < of_tree.reserve + survey.tree.history + survey.tree.snapshots

@@ -16,6 +16,9 @@ class Archive(Protocol):
     def size(self) -> int:
         """Return the bytes that can be given up."""
 
+    def draft_bytes(self) -> int:
+        """Return the size of an unfinished copy of the tree that its writer would give up."""
+
     def trim(self, room: int, *, plan: bool = False) -> int:
         """Reduce `size` to `room`, unless `plan` is set. Returns the bytes removed."""
 
@@ -37,6 +40,7 @@ class VolumeSurvey:
         self._volumes: dict[int, VolumeUsage] = {}
         self._archives = archives
         self._sizes = sizes = {name: archive.size() for name, archive in archives.items()}
+        self.drafts = sum(archive.draft_bytes() for archive in archives.values())
         self.tree, self.log = self._volume(tree.parent), self._volume(log.parent)
         self.tree.tree = file_bytes(tree)
         self.log.log = file_bytes(log) + values
