@@ -31,8 +31,8 @@ RATION_BYTES: Final = 2 << 20
 MARGIN_BYTES: Final = 512 << 20
 """Writes slow down when a follower is this close to the purge, or needs a fourth of a small log."""
 TIGHT_LOG_BYTES: Final = 64 << 20
-"""Below this size of the log, writes slow down for a follower's whole synchronization. The changes
-that the tree file lacks at the start of a snapshot can already fill such a log."""
+"""If the log's share of its volume is below this size, writes slow down for a follower's whole
+synchronization. The changes that the tree file lacks at the start can already fill such a log."""
 _SYNCHRONIZING: Final = (HandlerPhase.SNAPSHOT, HandlerPhase.SYNC)
 
 
