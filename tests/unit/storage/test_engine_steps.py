@@ -50,6 +50,9 @@ class Stepped:
         self.measurements += 1
         return 0
 
+    def draft_bytes(self):
+        return 0
+
     def statvfs(self, path):
         blocks = max(self.free, 12 * MIB), self.free, self.free
         return os.statvfs_result((1, 1, *blocks, 0, 0, 0, 0, 255))
