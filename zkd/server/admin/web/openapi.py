@@ -93,6 +93,7 @@ def _health() -> Json:
         },
     }
     ready = _object(properties, ["ready", "role", "checks"])
+    busy = {"description": "The admin process is too busy to check. Do not restart the server."}
     liveness = _operation(
         "livez",
         "Liveness check. Status 200 means that the server does not need a restart. "
@@ -100,6 +101,7 @@ def _health() -> Json:
         "health",
         responses={
             "200": _response("The server is alive.", alive),
+            "500": busy,
             "503": _response("No server process responds.", alive),
         },
     )
@@ -111,6 +113,7 @@ def _health() -> Json:
         parameters=[exclude],
         responses={
             "200": _response("Yes.", ready),
+            "500": busy,
             "503": _response("The server is not ready. The checks contain the reason.", ready),
         },
     )
