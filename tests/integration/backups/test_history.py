@@ -210,6 +210,16 @@ def test_nothing_is_lost_with_the_admin_process_or_the_server(zookeeper: Server,
     assert [one["identity"] for one in found] == ["", *["digest:ops"] * 601]
 
 
+def test_a_killed_servers_copy_of_the_tree_is_removed_although_the_history_is_off() -> None:
+    with zkd.testing.server({"history.retain": "off"}) as server:
+        server.stop()
+        copy = server.data_dir / "history" / ".tree.4711.part"
+        copy.parent.mkdir(exist_ok=True)
+        copy.touch()
+        server.start()
+        until(lambda: not copy.exists())
+
+
 @pytest.mark.slow("repetitions")
 def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zkd) -> None:
     settings = {"log.retain": 10, "flush.interval": 10}

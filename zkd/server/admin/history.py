@@ -144,6 +144,8 @@ class Recorder:
 
     def run(self) -> None:
         """Record until `stop`."""
+        with suppress(OperatorError):  # no upkeep runs before a new copy, or without a history
+            self._store.remove_partial()
         settled, pause_s, reported = -1, LOOK_EVERY_S, ""
         while self._rest(pause_s):
             before, settled, pause_s = settled, self.committed, LOOK_EVERY_S
