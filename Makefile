@@ -40,7 +40,9 @@ DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword 
 BIOME_VERSION := 2.6.12
 BIOME := $(VENV)/.biome-$(BIOME_VERSION)
 
-PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt
+# The build hook does nothing for an editable installation, but pip would install a second mypy for it.
+PIP = HATCH_BUILD_NO_HOOKS=true $(BIN)/python -m pip install --quiet --disable-pip-version-check \
+    -c constraints.txt
 
 VERSION = $(shell sed -n 's/^__version__ = "\(.*\)"$$/\1/p' zkd/__init__.py)
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
@@ -185,10 +187,11 @@ $(VENV)/bin/python:
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || ./.ci/system-packages python3-venv
 	$(PYTHON) -m venv $(VENV)
 
+# The first `make run` does not wait for the bytecode of modules that it never imports.
 $(VENV)/.run: pyproject.toml constraints.txt | $(VENV)/bin/python
 	@echo "installing what zkd needs into $(VENV): less than a minute"
 	@$(BIN)/python -m pip uninstall --quiet --yes zkd 2>/dev/null  # zkd-server's name before 0.2
-	$(PIP) -e '.[compile]'
+	$(PIP) --no-compile -e '.[compile]'
 	@touch $@
 
 $(VENV)/.headers: | $(VENV)/bin/python
@@ -198,6 +201,7 @@ $(VENV)/.headers: | $(VENV)/bin/python
 
 $(VENV)/.dev: $(VENV)/.run
 	@echo "installing what the tests need into $(VENV): about a minute"
+	-@$(BIN)/python -m compileall -q -j $(JOBS) $(VENV)/lib
 	$(PIP) -e '.[compile,dev]'
 	@touch $@
 
