@@ -45,6 +45,19 @@ def test_a_stream_of_new_addresses_does_not_prolong_a_round_for_ever(
     assert take(queue, 2) == "a2 b1"
 
 
+@pytest.mark.parametrize("has_left", [False, True])
+def test_an_empty_queue_remembers_no_address(has_left: bool) -> None:
+    queue = HandshakeQueue()
+    add(queue, "b1 a1")
+    assert take(queue, 1) == "a1"
+    if has_left:
+        queue.remove("b", "b1")
+    else:
+        assert take(queue, 1) == "b1"
+    add(queue, "c1 a2")
+    assert take(queue, 2) == "a2 c1"
+
+
 def test_begun_handshakes_come_first_but_leave_turns_for_new_ones() -> None:
     queue = HandshakeQueue()
     add(queue, "x1 x2 x3 x4 x5 x6", begun=True)

@@ -43,6 +43,8 @@ class AddressRounds:
         if not line:
             self.lines.pop(address, None)
             self._due.pop(address, None)
+        if not self.lines:  # otherwise a trickle of new addresses would be one long round
+            self._served.clear()
 
     def take(self) -> Hashable:
         """Remove and return the next client. Raise KeyError if none waits."""
