@@ -103,11 +103,16 @@ def session(call: Call) -> Json:
 
 def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:
     """The requests with only the paths that the caller may know of. The size of a request or a
-    reply reveals the size of data, so it needs the permission to read the znode."""
+    reply reveals the size of data, so it needs the permission to read the znode. So does the path
+    of a create or a multi, which reveals the owner of an ephemeral znode."""
     since_ms = min((request["time_ms"] for request in requests), default=0)
     visible = call.visible((request["path"] for request in requests), since_ms=since_ms) - {""}
     readable = call.visible(visible, readable=True)
     reads_all = call.caller.may_read_everything()
+
+    def shows_path(request: Json) -> bool:
+        may_create = op_name(request["op"]).startswith(("create", "multi"))
+        return request["path"] in (readable if may_create else visible)
 
     def shows_size(request: Json) -> bool:  # a multi is recorded with only its first path
         return request["path"] in readable and (request["operations"] == 1 or reads_all)
@@ -116,7 +121,7 @@ def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:
         {
             **{name: request[name] for name in ("time_ms", "op", "operations")},
             "operation": op_name(request["op"]),
-            "path": request["path"] if request["path"] in visible else None,
+            "path": request["path"] if shows_path(request) else None,
             **{
                 name: request[name] if shows_size(request) else None
                 for name in ("request_bytes", "reply_bytes")
