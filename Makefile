@@ -46,7 +46,6 @@ PIP = HATCH_BUILD_NO_HOOKS=true $(BIN)/python -m pip install --quiet --disable-p
 
 VERSION = $(shell sed -n 's/^__version__ = "\(.*\)"$$/\1/p' zkd/__init__.py)
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
-SUITES := $(shell $(PYTHON) -m tests.suites --names)
 
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
@@ -58,9 +57,13 @@ ifeq ($(ZKD_COMPILE),0)
 UNCOMPILED = true
 .PHONY: $(VENV)/.compiled
 endif
+# The tests' first set-up includes compiling. After an edit they run as plain Python, until
+# `make compile`.
+COMPILE_ONCE := $(if $(filter 0,$(ZKD_COMPILE)),compile,$(if $(wildcard $(VENV)/.ldap),,compile))
+FOR_TESTS := $(COMPILE_ONCE) $(VENV)/.ldap system bytecode
 
-.PHONY: help run quick check test suite bench docs dist wheels deb setup compile clean
-.PHONY: announce system downloads bytecode site $(SUITES)
+.PHONY: help run quick check test suite release bench docs dist wheels deb setup compile clean
+.PHONY: announce system downloads bytecode site
 
 help:  ## this list
 	@sed -nE 's/^([a-z]+):.*## (.*)/\1 \2/p' Makefile | \
@@ -72,14 +75,11 @@ run: $(VENV)/.run $(VENV)/.headers  ## a standalone server on 127.0.0.1:2181, wi
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
 
-quick: $(VENV)/.dev  ## ruff and the fast tests, in three minutes; needs no Debian package, compiler or root
+quick: $(VENV)/.dev  ## for each edit: ruff and the unit tests; needs no Debian package, compiler or root
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins
-	$(BIN)/python -m pytest -q -n $(JOBS) --dist loadfile --no-loadscope-reorder \
-	    -m 'not (slow or heavy or apache or skipif)' \
-	    tests/compatibility/contract tests/integration/requests/test_smoke.py \
-	    $(wildcard tests/project/test_*.py) tests/unit $(ARGS) $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -q --tier=quick -n $(JOBS) $(ARGS) $(PYTEST_ARGS)
 
 check: $(VENV)/.kerberos $(BIOME)  ## ruff and mypy; Biome for the console's JavaScript
 	$(BIN)/ruff check .
@@ -87,33 +87,23 @@ check: $(VENV)/.kerberos $(BIOME)  ## ruff and mypy; Biome for the console's Jav
 	$(BIN)/biome check --error-on-warnings
 	$(BIN)/mypy zkd $(wildcard plugins/*)
 
-test: announce $(VENV)/.ldap $(VENV)/.compiled system bytecode  ## all tests except the suites; installs Debian packages as root
+test: announce $(FOR_TESTS)  ## for each change: also the tests on real servers; installs Debian packages as root
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
 	    echo "the tests that need this download will try it again"
-	$(BIN)/python -m pytest -n $(TEST_JOBS) --dist loadfile --no-loadscope-reorder $(ARGS) $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
-# The prerequisites for the words in a suite's `needs` (tests/suites.toml).
-needs.venv := $(VENV)/.dev bytecode
-needs.compiled := $(VENV)/.compiled
-needs.debian := system
-needs.ldap := $(VENV)/.ldap
-needs.mutmut := $(VENV)/.mutations
-needs.site := site
-NEEDS := $(foreach word,$(if $(NAME),$(shell $(PYTHON) -m tests.suites --needs '$(NAME)')),$(needs.$(word)))
+release: setup bytecode  ## for each release: all suites, or those in NAME='...'; continues where it was interrupted
+	exec $(BIN)/python -m tests.release $(NAME)
 
-suite: $(NEEDS)  ## lists the long suites of tests; with NAME=..., runs one
-	@VENV=$(abspath $(VENV)) JOBS=$(JOBS) $(PYTHON) -m tests.suites $(if $(NAME),'$(NAME)')
-
-# `make chaos` is short for `make suite NAME=chaos`.
-$(SUITES):
-	@$(MAKE) --no-print-directory suite NAME=$@
+suite: $(if $(NAME),$(FOR_TESTS))  ## lists the suites; with NAME=..., runs one and records nothing
+	@exec $(if $(NAME),$(BIN)/python,$(PYTHON)) -m tests.suites $(if $(NAME),'$(NAME)' $(ARGS))
 
 bench: $(VENV)/.dev $(VENV)/.compiled system  ## compares zkd with Apache ZooKeeper under load
 	$(BIN)/python -m tests.performance.bench.run $(ARGS) $(BENCH_ARGS)
 
 docs: site $(VENV)/.dev  ## the manual as a site, in build/docs; a broken link fails
 	@./.ci/system-packages chromium
-	$(BIN)/python -m pytest --suite=search tests/project/test_search.py
+	$(BIN)/python -m pytest --tier=all tests/project/test_search.py
 
 # A chart's package is a plain archive, so this target does not need Helm. The checksums omit other
 # releases' files.
@@ -138,7 +128,7 @@ deb:  ## the Debian package, in dist/
 
 setup: $(VENV)/.ldap $(VENV)/.compiled downloads  ## installs, compiles and downloads all that `make test` needs
 
-compile: $(VENV)/.compiled  ## compiles the modules that serve requests, after a change to them
+compile: $(VENV)/.compiled  ## compiles the modules that serve requests; after an edit, tests run as plain Python until then
 
 clean:  ## removes .venv, the compiled modules and the caches
 	@$(PYTHON) hatch_build.py --stop
@@ -156,11 +146,11 @@ announce:
 	    [ -z "$$missing" ] || echo "- installs Debian packages with apt-get, as root: $$missing"
 	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) && [ -e $(VENV)/.ldap ] || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
-	@[ "$$ZKD_COMPILE" = 0 ] || ! $(UNCOMPILED) || \
+	@[ "$$ZKD_COMPILE" = 0 ] || [ -z "$(COMPILE_ONCE)" ] || ! $(UNCOMPILED) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
-	@echo "- runs the tests: about 14 minutes (make quick: 3 minutes)"
+	@echo "- runs the tests: up to 20 minutes (make quick: 3 minutes)"
 
 system:
 	@./.ci/system-packages $(SYSTEM_PACKAGES)

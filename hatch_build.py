@@ -2,15 +2,15 @@
 
 As hatchling's build hook for the wheel, and as a program for a checkout: `python hatch_build.py`
 puts the compiled modules beside their sources. `--no-wait` does so if they are ready, and otherwise
-has them compiled in the background for the next call; `--stop` ends that. `--check` only says
-whether they are up to date, `--list` prints the sources that they depend on.
+has them compiled in the background for the next call; `--stop` ends that. `--prune` only removes
+them if they are outdated, `--list` prints the sources that they depend on.
 It needs mypyc (which comes with mypy), setuptools, a C compiler and Python's headers. Where one of
 them is missing, and where compiling fails for any other reason, the modules stay plain Python:
 slower, otherwise the same. The wheel then carries the reason, which `zkd version` shows.
 ZKD_COMPILE=0 asks for plain Python.
 
-Python prefers a compiled module to its source, so a change has to be compiled again: `make`
-does that, and tests/conftest.py refuses to run with older ones.
+Python prefers a compiled module to its source, so a change has to be compiled again: `make
+compile` does that, and until then tests/conftest.py has the tests run as plain Python.
 """
 
 from __future__ import annotations
@@ -219,10 +219,7 @@ SOURCES = "zkd/**/*.py"
 IMPORT = re.compile(r"(?:from|import) (zkd[\w.]*)(?: import (\([^)]*\)|.*))?")
 """Matches an import from zkd: the module, and the names that may be modules in it."""
 NOT_YET = "not compiled yet: that takes about 3 minutes in the background; a later make run uses it"
-STALE = """\
-{} is older than its sources (outdated compiled modules: {}).
-  to compile again: make compile
-  to use plain Python, at once: ZKD_COMPILE=0 make compile"""
+PRUNED = "the compiled modules were older than their sources; `make compile` builds them again"
 PROGRESS = "zkd: "
 """Begins the lines of the compiling process that are shown at once."""
 
@@ -504,6 +501,19 @@ def adopt() -> bool:
     return bool(made)
 
 
+def prune() -> bool:
+    """Remove the compiled modules if they are outdated. Return whether they were."""
+    if not stale(ROOT):
+        return False
+    STAGE.mkdir(parents=True, exist_ok=True)
+    with lock("checkout"):
+        for path in compiled(ROOT):
+            path.unlink()
+    WHY_PLAIN.write_text(PRUNED)
+    say(f"this checkout is plain Python now: {PRUNED}")
+    return True
+
+
 def compile_in_background() -> None:
     """Unless a compiler runs. It outlives Ctrl-C, and holds the lock as its standard input."""
     if held := try_lock("compiler"):
@@ -558,10 +568,8 @@ def main(arguments: list[str]) -> int:
     if arguments == ["--list"]:
         print(*inputs(ROOT))
         return 0
-    if arguments == ["--check"]:
-        if older := stale(ROOT):
-            print(STALE.format(older[0].relative_to(ROOT), len(older)), file=sys.stderr)
-        return 1 if older else 0
+    if arguments == ["--prune"]:
+        return PLAIN if prune() else 0
     if arguments == ["--stage"]:
         signal.signal(signal.SIGTERM, signal.default_int_handler)  # removes the temporary folder
         try:
@@ -575,7 +583,7 @@ def main(arguments: list[str]) -> int:
         return 0
     if arguments in ([], ["--no-wait"]):
         return 0 if compile_checkout(wait=not arguments) else PLAIN
-    print("usage: python hatch_build.py [--no-wait | --stop | --list | --check]", file=sys.stderr)
+    print("usage: python hatch_build.py [--no-wait | --stop | --list | --prune]", file=sys.stderr)
     return 0 if arguments[0] in ("-h", "--help") else 2
 
 

@@ -1,13 +1,14 @@
-"""Tests run what is in the sources: compiled modules that are older are refused. A failure of an
-ensemble is reported with the ends of its servers' logs. Where several processes run tests at the
-same time (`make test`), those marked `alone` have the machine for themselves.
-`--suite NAME` selects the tests of a suite (suites.toml), which each slow test must name."""
+"""What all tests share. `--tier` selects them (tiers.py). They run what is in the sources: compiled
+modules that are older are removed. A failure of an ensemble is reported with the ends of its
+servers' logs. Where several processes run tests at the same time, those marked `alone` have the
+machine for themselves."""
 
 from __future__ import annotations
 
 import fcntl
 import gc
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Generator, Iterator
@@ -16,38 +17,39 @@ from pathlib import Path
 from typing import IO
 
 import pytest
+from pytest_timeout import Settings
 
+from tests import tiers
 from tests.harness import forking, refusals
 from tests.harness.sources import sources_process
 from tests.suites import SUITES, unknown
 
 ROOT = Path(__file__).resolve().parents[1]
 LOG_END_CHARS = 6000
+INTERRUPT_AGAIN_S = 60
+PRUNED = 3
+"""The exit status of hatch_build.py when it has removed the compiled modules."""
 TESTS = ROOT / "tests"
 FORKING = ("compatibility", "faults/chaos", "integration", "performance/elections", "unit")
-"""The directories whose servers are forked (harness/forking.py), except in slow tests."""
+"""The directories whose servers are forked (harness/forking.py)."""
 ROOM: pytest.StashKey[IO[str] | None] = pytest.StashKey()
 """The locked file of a worker whose next test runs alone, too."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--suite", metavar="NAME", help="run the tests of a suite: see `make suite`")
+    choices = [tiers.QUICK, tiers.TEST, *SUITES, tiers.ALL]
+    text = "the tests of `make quick`, of `make test` (the default), of a suite, or all"
+    parser.addoption("--tier", choices=choices, default=tiers.TEST, help=text)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if (suite := config.option.suite) is not None:
-        if suite not in SUITES:
-            raise pytest.UsageError(unknown(suite))
-        if config.option.markexpr == "not slow":  # the default, from pyproject.toml
-            config.option.markexpr = ""
     config.addinivalue_line("markers", "alone: watches the clock or needs all cores")
     config.addinivalue_line("markers", "unforked: its servers start with a new interpreter")
     if hasattr(config, "workerinput"):
         return
-    command = [sys.executable, str(ROOT / "hatch_build.py"), "--check"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        pytest.exit(done.stderr, 4)
+    if subprocess.run([sys.executable, ROOT / "hatch_build.py", "--prune"]).returncode == PRUNED:
+        config.pluginmanager.getplugin("capturemanager").stop_global_capturing()
+        os.execv(sys.executable, sys.orig_argv)  # this process has imported the outdated modules
 
 
 @pytest.hookimpl(wrapper=True)
@@ -65,47 +67,40 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """A suite imports only its own files, because the others need packages that it may lack."""
-    if (suite := config.option.suite) and collection_path.match("test_*.py"):
-        return None if SUITES[suite].collects(collection_path) else True
+    """`make quick` imports only its own files, because the others need packages that it lacks."""
+    if config.option.tier == tiers.QUICK and collection_path.match("test_*.py"):
+        return None if tiers.is_quick_file(str(collection_path.relative_to(ROOT))) else True
     return None
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_pycollect_makeitem() -> Generator[None, object, object]:
-    """Refuse a slow test that no suite would run."""
-    collected = yield
-    for item in collected if isinstance(collected, list) else ():
-        for marker in item.iter_markers("slow"):
-            if len(marker.args) != 1:
-                problem = 'name one suite, as in `pytest.mark.slow("repetitions")`'
-            elif (name := marker.args[0]) not in SUITES:
-                problem = unknown(name)
-            elif not SUITES[name].collects(item.path):
-                problem = f"the suite {name} does not collect this file; see tests/suites.toml"
-            else:
-                continue
-            raise pytest.Collector.CollectError(f"the slow marker of {item.nodeid}: {problem}")
-    return collected
-
-
-def _is_in_suite(item: pytest.Item, name: str) -> bool:
-    is_marked = any(marker.args == (name,) for marker in item.iter_markers("slow"))
-    return is_marked or SUITES[name].has_path(item.path)
+def _tier_of(item: pytest.Item) -> str:
+    marker = item.get_closest_marker("suite")
+    if marker and (name := ", ".join(marker.args)) not in SUITES:
+        raise pytest.UsageError(f"the marker of {item.nodeid}: {unknown(name)}")
+    return tiers.tier_of(item.nodeid, {one.name for one in item.iter_markers()}, marker and name)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Tests that run alone come first, where they need not wait for other tests. The
     unit tests are last by their name, and are so short that all workers end together."""
-    if suite := config.option.suite:
-        config.hook.pytest_deselected(items=[i for i in items if not _is_in_suite(i, suite)])
-        items[:] = [item for item in items if _is_in_suite(item, suite)]
+    is_chosen = {item: tiers.includes(config.option.tier, _tier_of(item)) for item in items}
+    config.hook.pytest_deselected(items=[item for item in items if not is_chosen[item]])
+    items[:] = filter(is_chosen.get, items)
     if hasattr(config, "workerinput"):
         first = {item.path for item in items if item.get_closest_marker("alone")}
         items.sort(key=lambda item: (item.path not in first, not item.get_closest_marker("alone")))
 
 
 @pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer(settings: Settings) -> Generator[None, object, object]:
+    """A test that is past its time limit may hang again while it cleans up."""
+    result = yield
+    if signal.getitimer(signal.ITIMER_REAL)[0]:
+        signal.setitimer(signal.ITIMER_REAL, settings.timeout, INTERRUPT_AGAIN_S)
+    return result
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)  # the time limit begins after the wait
 def pytest_runtest_protocol(
     item: pytest.Item, nextitem: pytest.Item | None
 ) -> Generator[None, object, object]:
@@ -136,7 +131,7 @@ def pytest_runtest_protocol(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    unforked = any(map(item.get_closest_marker, ("unforked", "slow")))
+    unforked = item.get_closest_marker("unforked")
     forking.allow(not unforked and any(item.path.is_relative_to(TESTS / one) for one in FORKING))
 
 

@@ -13,7 +13,7 @@ import re
 import shutil
 import subprocess
 import zipfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -105,6 +105,12 @@ def shared_classes(jars: str) -> tuple[str, ...]:
     versions = [(file, file.stat().st_mtime) for file in files]
     archive = cached("server-classes", repr(versions).encode(), record) / "jsa"
     return (f"-XX:SharedArchiveFile={archive}", "-Xlog:disable") if archive.exists() else ()
+
+
+def control(test: Callable[..., None]) -> Callable[..., None]:
+    """Decorate a test of Apache ZooKeeper alone, which pytest then collects only on request."""
+    test.__test__ = IS_CONTROL_WANTED
+    return test
 
 
 class Apache(Server):
@@ -203,6 +209,8 @@ def apache_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Apach
         yield server
 
 
+IS_CONTROL_WANTED = bool(os.environ.get("BESIDE_APACHE"))
+"""Whether tests also run on Apache ZooKeeper alone. Such a run checks a test, and not zkd."""
 VERSION = "3.9.6"
 JARS = Jars(
     "zookeeper-3.9",

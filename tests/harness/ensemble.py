@@ -219,7 +219,7 @@ def go_back(ensemble: Ensemble, sids: Sequence[int], write: Callable[[], object]
 
 
 WRITER_PAUSE_S = float(os.environ.get("ZKD_WRITER_PAUSE_S", "0.02"))
-"""The suites `ensembles` and `repetitions` write without a pause."""
+"""The suite `ensembles` writes without a pause."""
 
 
 class Writer:

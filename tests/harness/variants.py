@@ -1,10 +1,10 @@
-"""Parameters of tests that `make test` leaves to a suite, because they repeat a scene."""
+"""Parameters that put one case of a test into a suite."""
 
 from __future__ import annotations
 
 import pytest
 
 
-def slow(*values: object, id: str | None = None, suite: str = "repetitions") -> object:
-    """Return one set of parameters that only `suite` runs."""
-    return pytest.param(*values, marks=pytest.mark.slow(suite), id=id)
+def in_suite(suite: str, *values: object, id: str | None = None) -> object:
+    """Return one set of parameters that is of the kind of this suite."""
+    return pytest.param(*values, marks=pytest.mark.suite(suite), id=id)

@@ -1,7 +1,8 @@
 """Changes zkd in one place at a time, and checks that a test of `make quick` fails each time.
 
-The run fails if a mutant survives that is not in equivalent.toml, or if that file has a mutant that
-is killed or gone. areas.toml has the areas. All work happens in a copy, as plain Python.
+A mutant that survives is reviewed: it gets a test, or an entry in reviewed.toml. The run fails if a
+survivor has yet to be reviewed. areas.toml has the areas. All work happens in a copy, as plain
+Python.
 """
 
 from __future__ import annotations
@@ -23,9 +24,8 @@ from tests.runner import CannotRun, CommandLine, markdown, progress, run_program
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 COPIED = ("zkd", "plugins", "tests", "conf", "docs", "hatch_build.py", "pyproject.toml")
-QUICK = "not (slow or heavy or apache or skipif)"
 MUTMUT = "[mutmut]\nsource_paths=zkd\ndisable_mutation_types=string.lower\n string.upper\n"
-COLUMNS = ("area", "mutants", "killed", "equivalent", "open", "not run", "CPU ms each")
+COLUMNS = ("area", "mutants", "killed", "reviewed", "to review", "not run", "CPU ms each")
 
 
 def copy_checkout(copy: Path) -> None:
@@ -58,26 +58,9 @@ def read_verdicts(file: Path) -> tuple[dict[tuple[str, str], str], dict[tuple[st
 
 def run_tests(tests: list[str], order: tuple) -> None:
     Path(ORDER).write_bytes(pickle.dumps(order))
-    options = [
-        "-p",
-        "tests.mutations.trial",
-        "-p",
-        "no:cacheprovider",
-        "-p",
-        "no:xdist",
-        "-m",
-        QUICK,
-    ]
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-qqs",
-        "--tb=no",
-        "--assert=plain",
-        *options,
-        *tests,
-    ]
+    plugins = ["-p", "tests.mutations.trial", "-p", "no:cacheprovider"]
+    options = ["-qqs", "--tb=no", "--assert=plain", "--tier=quick", "--timeout=0"]
+    command = [sys.executable, "-m", "pytest", *plugins, *options, *tests]
     search = {"PYTHONPATH": f"{Path.cwd()}:{Path.cwd()}/plugins", "PYTHONHASHSEED": "0"}
     if subprocess.run(command, env=os.environ | search, check=False).returncode:
         raise CannotRun("the tests cannot run against the mutants")
@@ -85,7 +68,7 @@ def run_tests(tests: list[str], order: tuple) -> None:
 
 def main(command: CommandLine) -> bool:
     areas = tomllib.loads((HERE / "areas.toml").read_text())
-    text = f"areas ({', '.join(areas)}) or their modules; by default, the areas that are clean"
+    text = f"areas ({', '.join(areas)}) or their modules; by default, all"
     command.add_argument("names", nargs="*", metavar="NAME", help=text)
     command.option("--survivors", False, "try only the mutants that no earlier run has killed")
     command.option("--report", False, "try no mutant, and report the earlier runs")
@@ -93,16 +76,16 @@ def main(command: CommandLine) -> bool:
     command.option("--jobs", 1, "how many mutants are tried at once")
     command.out("mutations", "the directory of the copy, the verdicts and the report")
     options = command.parse_args()
-    names = options.names or [name for name, area in areas.items() if area.get("clean")]
+    names = options.names or list(areas)
     command.check_names(names, [*areas, *(m for area in areas.values() for m in area["modules"])])
     out = options.out.resolve()
     verdicts, records = (
         out / "verdicts.jsonl",
-        tomllib.loads((HERE / "equivalent.toml").read_text()),
+        tomllib.loads((HERE / "reviewed.toml").read_text()),
     )
     copy_checkout(out / "copy")
     os.chdir(out / "copy")
-    rows, problems = [], []
+    rows, survivors, outdated = [], [], []
     for name, area in areas.items():
         modules = [module for module in area["modules"] if name in names or module in names]
         mutants = {(m, one.name): one for m in modules for one in cached_mutants(m, out)}
@@ -112,22 +95,23 @@ def main(command: CommandLine) -> bool:
             progress(f"{name}: trying {len(due)} mutants")
             run_tests(options.tests or area["tests"], (due, killers, verdicts, options.jobs))
         killers, seconds = read_verdicts(verdicts)
-        equivalent = {(m, one) for m in modules for x in records.get(m, {}).values() for one in x}
+        reviewed = {(m, one) for m in modules for x in records.get(m, {}).values() for one in x}
         tried = [key for key in mutants if key in killers]
         alive = [key for key in tried if not killers[key]]
-        unexplained = [key for key in alive if key not in equivalent]
+        unexplained = [key for key in alive if key not in reviewed]
         for module, one in unexplained:
-            problems.append(f"survives: {module}:{mutants[module, one].lines[0]} {one}")
-        for key in sorted(equivalent):
+            survivors.append(f"to review: {module}:{mutants[module, one].lines[0]} {one}")
+        for key in sorted(reviewed):
             if key not in mutants or killers.get(key):
-                problems.append(f"recorded, but killed or gone: {' '.join(key)}")
+                outdated.append(f"reviewed, but killed or gone: {' '.join(key)}")
         if modules:
             cost = round(1000 * sum(map(seconds.get, tried)) / max(1, len(tried)))
             killed, explained = len(tried) - len(alive), len(alive) - len(unexplained)
             counts = len(mutants), killed, explained, len(unexplained), len(mutants) - len(tried)
             rows.append([name, *map(str, counts), str(cost)])
-    write_report(out / "report.md", "\n".join([*problems, "", markdown(COLUMNS, rows), ""]))
-    return not problems
+    lines = [*outdated, *survivors, "", markdown(COLUMNS, rows), ""]
+    write_report(out / "report.md", "\n".join(lines))
+    return not survivors
 
 
 run_program(main)

@@ -24,7 +24,7 @@ from packaging.requirements import Requirement
 from tests.harness.servers import free_port
 from zkd import __version__
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -95,7 +95,7 @@ def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
     return reason
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("packages")
 def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_path: Path) -> None:
     """pip builds in an environment that has only the requirements of the build."""
     for absent in ("apsw", "cryptography", "zlib_ng", "zmq"):
@@ -106,15 +106,15 @@ def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_pat
         assert any(re.fullmatch(r"zkd/zab/zxid.*\.so", one) for one in archive.namelist()), messages
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_build_without_a_compiler_ends_with_plain_python(sources: Path) -> None:
     reason = reason_of_plain_wheel(sources, CC="no-such-compiler")
     assert "C compiler (no-such-compiler)" in reason
     assert "apt-get install gcc python3-dev" in reason
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("repetitions")
+@pytest.mark.system
+@pytest.mark.suite("packages")
 def test_the_scripts_of_an_installed_wheel_find_its_zkd(sources: Path, tmp_path: Path) -> None:
     """The environment borrows its libraries from the test's; its zkd is the wheel's."""
     wheel, _ = build_wheel(sources, ZKD_COMPILE="0")
@@ -135,8 +135,8 @@ def test_the_scripts_of_an_installed_wheel_find_its_zkd(sources: Path, tmp_path:
         assert expected in subprocess.check_output(called, env={"PATH": ""}, text=True, timeout=60)
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("repetitions")
+@pytest.mark.system
+@pytest.mark.suite("packages")
 def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None:
     compiler = sources / "compiler"
     compiler.write_text("#!/bin/sh\necho 'gcc: fatal error: Killed signal' >&2\nexit 1\n")
@@ -145,8 +145,8 @@ def test_a_compiler_that_is_killed_ends_with_plain_python(sources: Path) -> None
     assert reason == "compiling failed: gcc: fatal error: Killed signal"
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("repetitions")
+@pytest.mark.system
+@pytest.mark.suite("packages")
 def test_a_type_error_ends_with_plain_python(sources: Path) -> None:
     with (sources / "zkd" / "zab" / "zxid.py").open("a") as module:
         module.write("\nnumber: int = 'text'\n")
@@ -187,15 +187,21 @@ def test_no_sqlite_with_the_wal_reset_bug_is_accepted() -> None:
     assert "3.51.2.0" not in apsw.specifier
 
 
-def test_an_outdated_compiled_module_is_named_with_both_remedies(tmp_path: Path) -> None:
-    program = shutil.copy(ROOT / "hatch_build.py", tmp_path)
-    (tmp_path / "zkd").mkdir()
-    (tmp_path / "zkd" / "moved.abi3.so").touch()
-    command = [sys.executable, program, "--check"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    assert (done.returncode, done.stderr.split()[0]) == (1, "zkd/moved.abi3.so")
-    assert ": make compile\n" in done.stderr
-    assert ": ZKD_COMPILE=0 make compile\n" in done.stderr
+def test_after_an_edit_the_tests_run_at_once_as_plain_python(sources: Path) -> None:
+    """pytest has imported zkd before it finds the outdated module."""
+    shutil.copytree(ROOT / "tests", sources / "tests", ignore=shutil.ignore_patterns("vectors"))
+    libraries = [sources / f"{name}{SUFFIX}" for name in ("zkd__mypyc", "zkd/edited")]
+    for library in libraries:
+        library.touch()
+        os.utime(library, (0, 0))
+    (sources / "zkd/edited.py").touch()
+    test = sources / "tests/test_edit.py"
+    test.write_text("import zkd\ndef test_plain(): assert not zkd.COMPILED\n")
+    command = [sys.executable, "-m", "pytest", test]
+    done = subprocess.run(command, cwd=sources, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "make compile" in done.stderr
+    assert not any(library.exists() for library in libraries)
 
 
 # ---- `make run` does not wait for the compiler
@@ -230,7 +236,7 @@ class Checkout:
 
     def __init__(self, root: Path) -> None:
         self.root, self.hold, self.source = root, root / "hold", root / "zkd" / "late.py"
-        for folder in ("zkd/base", ".venv/bin", "tests"):
+        for folder in ("zkd/base", ".venv/bin"):
             (root / folder).mkdir(parents=True)
         for name in ("Makefile", "zkd/__init__.py", "zkd/base/installation.py"):
             shutil.copy(ROOT / name, root / name)
@@ -238,7 +244,7 @@ class Checkout:
         (root / "hatch_build.py").write_text(program.replace("if __name__ ==", FAKE_COMPILER))
         for name in ("Python.h", "pyproject.toml", "constraints.txt", "compiled"):
             (root / name).touch()
-        for name in ("tests/suites.py", ".venv/.run", ".venv/.headers"):
+        for name in (".venv/.run", ".venv/.headers"):
             (root / name).touch()
         for name, arguments in (("python", '"$@"'), ("zkd", f'-c "{SERVER}"')):
             (root / ".venv/bin" / name).write_text(f"#!/bin/sh\n{sys.executable} -S {arguments}")
@@ -320,7 +326,6 @@ def test_outdated_modules_go_and_make_compile_waits_for_the_new_ones(checkout: C
     assert (checkout.compiled(), checkout.libraries()) == (["1"], ["1"])
 
 
-@pytest.mark.slow("repetitions")
 def test_an_edit_that_is_undone_meanwhile_is_compiled_again(checkout: Checkout) -> None:
     """So is an edit of a plain module, because mypyc copies the constants of those."""
     checkout.hold.touch()
@@ -345,10 +350,26 @@ def test_a_change_of_an_imported_module_is_compiled(checkout: Checkout, changed:
     stamp = (checkout.root / ".venv/.compiled").stat().st_mtime_ns
     os.utime(package / changed, ns=(stamp + 1, stamp + 1))
     is_imported = changed != "unused.py"
-    check = [sys.executable, "-S", "hatch_build.py", "--check"]
-    assert subprocess.run(check, cwd=checkout.root, capture_output=True).returncode == is_imported
+    subprocess.run([sys.executable, "-S", "hatch_build.py", "--prune"], cwd=checkout.root)
+    assert checkout.libraries() == ([] if is_imported else [checkout.source.read_text()])
     checkout.make("compile")
     assert checkout.compiled() == once * (2 if is_imported else 1)
+
+
+def test_make_test_compiles_only_while_it_sets_up(checkout: Checkout) -> None:
+    def compiles(*targets: str) -> bool:
+        command = ["make", "-n", "PYTHON=.venv/bin/python", *targets]
+        plan = subprocess.check_output(command, cwd=checkout.root, env={"PATH": os.environ["PATH"]})
+        return b"touch .venv/.compiled" in plan
+
+    assert compiles("test")
+    checkout.make("compile")
+    (checkout.root / ".venv/.ldap").touch()
+    edited_at = (checkout.root / ".venv/.compiled").stat().st_mtime_ns + 1
+    os.utime(checkout.source, ns=(edited_at, edited_at))
+    assert not compiles("quick", "test", "suite", "NAME=faults")
+    assert compiles("compile", "test")
+    assert compiles("release")
 
 
 def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> None:
@@ -359,7 +380,6 @@ def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> No
     assert (checkout.compiled(), checkout.libraries()) == (["1"], [])
 
 
-@pytest.mark.slow("repetitions")
 def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> None:
     checkout.source.write_text("wrong")
     assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
@@ -370,7 +390,6 @@ def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> 
     assert checkout.compiled() == ["wrong"]
 
 
-@pytest.mark.slow("repetitions")
 def test_make_clean_ends_the_compiler(checkout: Checkout) -> None:
     checkout.hold.touch()
     checkout.make("run")

@@ -161,7 +161,6 @@ def test_unit_tests_have_the_folders_of_zkd() -> None:
     assert {one for one in folders if not (one.parts and (ROOT / one).is_dir())} == set()
 
 
-@pytest.mark.heavy
 def test_front_end_and_peer_are_tried_without_processes(imports: dict[str, set[str]]) -> None:
     """Unit tests load every module of both, most of them by its own name."""
     waiting = {name for path in UNIT.rglob("*.py") for name in imported(path.read_text(), imports)}

@@ -14,6 +14,6 @@ def test_the_areas_name_existing_modules_and_unit_tests():
     assert {path for path in tests if not path.startswith("tests/unit/")} == set()
 
 
-def test_equivalent_mutants_belong_to_an_area():
-    recorded = tomllib.loads((ROOT / "tests/mutations/equivalent.toml").read_text())
+def test_reviewed_mutants_belong_to_an_area():
+    recorded = tomllib.loads((ROOT / "tests/mutations/reviewed.toml").read_text())
     assert recorded.keys() <= {path for area in AREAS for path in area["modules"]}

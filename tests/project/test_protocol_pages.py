@@ -165,7 +165,6 @@ def test_citations_are_found() -> None:
         "*.toml",
     ],
 )
-@pytest.mark.heavy
 def test_what_the_files_cite_is_in_the_repository(files: str) -> None:
     missing = []
     for source in sorted(ROOT.glob(files)):

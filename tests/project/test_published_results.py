@@ -1,4 +1,4 @@
-"""The verdicts of the suite `published-tests`, and its lists of classes."""
+"""The verdicts of the published tests' runner, and its lists of classes."""
 
 import pytest
 

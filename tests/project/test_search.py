@@ -52,7 +52,7 @@ def search(tab, term):
     return list(dict.fromkeys(link.rpartition("/docs/")[2].removesuffix(".html") for link in links))
 
 
-@pytest.mark.slow("search")
+@pytest.mark.suite("packages")
 def test_the_site_lists_the_page_among_the_first_three():
     """`make docs` builds the site before it runs this test."""
     with chromium() as browser:

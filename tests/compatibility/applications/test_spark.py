@@ -14,7 +14,7 @@ from tests.harness.servers import folder_for, free_port
 from tests.harness.waiting import until
 from tests.integration.ensembles.scenes import moved
 
-pytestmark = pytest.mark.slow("spark")
+pytestmark = pytest.mark.suite("applications")
 
 JARS = Jars("spark", ("org.apache.spark:spark-core_2.12:3.5.10", "org.slf4j:slf4j-api:2.0.7"))
 """Maven alone would choose an older SLF4J, with which Spark logs nothing."""

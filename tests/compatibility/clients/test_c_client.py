@@ -91,7 +91,7 @@ def test_c_client(server: Server, program: Path, path: str) -> None:
     drive(server, program, server.hosts, path)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 def test_c_client_with_tls(with_tls: Path, tmp_path: Path) -> None:
     """Not known by its certificate: the program tries what one without a login may not do."""
     settings = {"extendedTypesEnabled": "true", "ssl__clientAuth": "none"}

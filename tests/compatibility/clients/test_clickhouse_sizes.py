@@ -21,7 +21,7 @@ from tests.harness.waiting import until
 from tests.harness.words import metric
 from tests.integration.clickhouse import keeper
 
-pytestmark = pytest.mark.slow("clients")
+pytestmark = pytest.mark.suite("scale")
 SESSION_MS = 30_000
 ON = keeper.ON | {"tickTime": 2000, "minSessionTimeout": SESSION_MS}
 """With a short minimum, a busy machine's pause in a long multi would close all connections."""

@@ -27,7 +27,7 @@ def test_recipe(outcomes: dict[str, str], name: str) -> None:
     assert outcomes[name] == "ok", outcomes[name].replace("\t", "\n\t")
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 def test_a_server_leaves_and_comes_back() -> None:
     """The client follows: it uses the addresses of the members that are left."""
     with Changing(3) as ensemble:
@@ -35,7 +35,7 @@ def test_a_server_leaves_and_comes_back() -> None:
         assert "ok" in run("Reconfig", hosts, *map(ensemble.line, (1, 2, 3)))
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 @pytest.mark.parametrize("kinds", ["ZAZ", "AZA", "AAA"])
 def test_a_server_of_a_mixed_ensemble_leaves_and_comes_back(kinds: str) -> None:
     """Server 3 is the leader, of either kind."""

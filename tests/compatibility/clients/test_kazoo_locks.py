@@ -40,7 +40,6 @@ def test_one_leader_at_a_time_and_each_in_turn(connect: Connect, path: str) -> N
     assert sorted(led) == names
 
 
-@pytest.mark.slow("clients")
 def test_the_next_leads_when_the_leader_crashes(
     connect: Connect, server: Server, path: str
 ) -> None:

@@ -96,7 +96,6 @@ def test_queue_goes_by_priority(connect: Connect, path: str) -> None:
     assert [queue.get() for _ in range(5)] == [b"first", b"second", b"later", b"latest", None]
 
 
-@pytest.mark.slow("clients")
 def test_locking_queue_returns_what_a_dead_consumer_had(
     connect: Connect, server: Server, path: str
 ) -> None:
@@ -129,7 +128,6 @@ def test_counter_loses_nothing(connect: Connect, path: str) -> None:
 # membership
 
 
-@pytest.mark.slow("clients")
 def test_party_knows_who_is_there(connect: Connect, server: Server, path: str) -> None:
     clients = [connect() for _ in range(3)]
     parties = [Party(client, path, f"p{number}") for number, client in enumerate(clients)]
@@ -179,7 +177,6 @@ def test_children_watch_ends_at_the_last_list(connect: Connect, path: str) -> No
     until(lambda: seen[-1] == {str(number) for number in range(1, 50, 2)})
 
 
-@pytest.mark.slow("clients")
 def test_patient_children_watch_waits_until_it_is_quiet(connect: Connect, path: str) -> None:
     client = connect()
     client.create(path)

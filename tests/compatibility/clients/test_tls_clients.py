@@ -63,9 +63,9 @@ def shell(port: int, settings: Mapping[str, str]) -> list[str]:
     return sorted(line for line in lines if line and not line.startswith(("W", "Connecting")))
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.apache
-@pytest.mark.parametrize("form", ["PEM", pytest.param("JKS", marks=pytest.mark.slow("clients"))])
+@pytest.mark.parametrize("form", ["PEM", "JKS"])
 def test_zkcli(form: str, tmp_path: Path) -> None:
     """It prints what it prints at Apache ZooKeeper, which has the same certificates."""
     if reason := debian.missing():
@@ -84,7 +84,6 @@ def test_zkcli(form: str, tmp_path: Path) -> None:
         assert got == shell(port, client)
 
 
-@pytest.mark.slow("repetitions")
 def test_stores_of_java_serve(tmp_path: Path) -> None:
     """zkd itself with JKS stores, passwords in the configuration."""
     ca = Authority(tmp_path)

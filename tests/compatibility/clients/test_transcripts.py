@@ -8,10 +8,8 @@ import pytest
 
 from tests.compatibility.clients.transcripts import CLIENTS, transcripts
 from tests.harness.ensemble import APACHE, ZKD
-from tests.harness.variants import slow
 
 pytestmark = pytest.mark.apache
-NEWEST = "java-3.9.6"
 
 
 @pytest.fixture(scope="module")
@@ -24,10 +22,8 @@ def printed(
     return {kind: transcripts(kind, tmp_path_factory.mktemp(kind), names) for kind in (ZKD, APACHE)}
 
 
-@pytest.mark.parametrize(
-    "client", [one if one == NEWEST else slow(one, suite="clients") for one in CLIENTS]
-)
-@pytest.mark.slow("clients")
+@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.suite("compatibility")
 def test_a_client_prints_the_same(printed: dict[str, dict[str, list[str]]], client: str) -> None:
     """`pytest -rP` shows the transcript."""
     ours, theirs = printed[ZKD][client], printed[APACHE][client]

@@ -148,7 +148,7 @@ def no_daemon_remains(tmp_path: Path) -> Iterator[None]:
 
 
 @pytest.fixture(
-    params=["zkd", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.slow("clients")])]
+    params=["zkd", *[pytest.param("apache", marks=pytest.mark.apache)] * apache.IS_CONTROL_WANTED]
 )
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
     return Site(tmp_path, request.param)
@@ -182,7 +182,7 @@ def test_a_server_starts_serves_and_stops(kind: str, tmp_path: Path) -> None:
     assert site.server("status") == site.status(NOT_RUNNING)
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_a_stale_pid_file_and_a_restart(site: Site) -> None:
     other = site.configure(name="other.cfg")
     site.write("zoo.cfg", "")
@@ -202,7 +202,7 @@ def test_a_stale_pid_file_and_a_restart(site: Site) -> None:
     assert lives(int(pid_file.read_text()))
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_starts_that_fail(site: Site) -> None:
     site.configure("tickTime=soon", name="bad.cfg")
     variables = {"START_FAILS": "1", "ZOOPIDFILE": str(site.pid_file)}
@@ -222,7 +222,7 @@ def test_version_and_usage(site: Site) -> None:
     assert "{start|start-foreground|stop|version|restart|status|print-cmd}" in site.errors
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_a_server_in_the_foreground_has_a_status_but_no_pid_file(site: Site) -> None:
     """This is how systemd runs a server."""
     command = [str(site.folder / "bin" / "zkServer.sh"), "start-foreground"]
@@ -238,7 +238,7 @@ def test_a_server_in_the_foreground_has_a_status_but_no_pid_file(site: Site) -> 
     assert site.server("status") == site.status(NOT_RUNNING)
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_members_with_their_client_ports_in_the_dynamic_file(site: Site) -> None:
     members = [Site(site.folder / str(number), site.kind) for number in (1, 2)]
     lines = [
@@ -259,7 +259,7 @@ def test_members_with_their_client_ports_in_the_dynamic_file(site: Site) -> None
     assert follower.server("status") == follower.status("Mode: follower")
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_commands_of_the_client(site: Site) -> None:
     site.start()
     first = f"Connecting to {site.address}"
@@ -310,8 +310,7 @@ def stores(name: str, authority: certificates.Authority) -> list[str]:
     ]
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_a_secure_port_only_and_a_login_from_a_jaas_file(site: Site) -> None:
     authority = certificates.Authority(site.folder / "conf")
     site.configure(
@@ -345,7 +344,7 @@ def test_a_secure_port_only_and_a_login_from_a_jaas_file(site: Site) -> None:
         assert "x509: " in subprocess.check_output([sys.executable, "-m", "zkd", *shell], text=True)
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_a_kerberos_login_from_a_jaas_file(own: Site, tmp_path: Path) -> None:
     (tmp_path / "realm").mkdir()
     with kerberos.realm(tmp_path / "realm") as realm:
@@ -398,7 +397,6 @@ def test_the_environment_files_configure_a_detached_server(own: Site) -> None:
     assert not any(map(lives, processes))
 
 
-@pytest.mark.slow("repetitions")
 def test_a_failed_start_gives_the_reason_and_keeps_the_pid_file(own: Site) -> None:
     pid = own.start()
     other = own.folder / "other.pid"
@@ -412,7 +410,7 @@ def test_a_failed_start_gives_the_reason_and_keeps_the_pid_file(own: Site) -> No
     assert not lives(pid)
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_no_server_remains_without_its_pid_file(own: Site) -> None:
     (own.folder / "run").symlink_to("nowhere")
     failed = (1, ["Starting zookeeper ... FAILED TO WRITE PID"])
@@ -420,7 +418,7 @@ def test_no_server_remains_without_its_pid_file(own: Site) -> None:
     assert own.server("status") == own.status(NOT_RUNNING)
 
 
-@pytest.mark.slow("clients")
+@pytest.mark.suite("compatibility")
 def test_the_habits_of_other_scripts_keep_working(site: Site) -> None:
     pid = site.start()
     searched = f"org.apache.zookeeper.server.quorum.QuorumPeerMain {site.folder}/.*conf/zoo.cfg"

@@ -174,7 +174,7 @@ def test_every_command_prints_the_same(tmp_path: Path) -> None:
     assert "Created /cli/se-0000000003" in got.errors, "the script did not run"
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.apache
 @pytest.mark.parametrize("kind", KINDS)
 def test_one_shot(kind: str) -> None:

@@ -94,7 +94,6 @@ def test_who_may_do_what(skip_acl: bool) -> None:
     assert wrong == []
 
 
-@pytest.mark.slow("repetitions")
 def test_an_eager_follower_goes_by_the_same_tables() -> None:
     """With enableEagerACLCheck it refuses writes itself; a part of the matrix will do."""
     matrix = cases()[::5]
@@ -115,7 +114,6 @@ def test_an_eager_follower_goes_by_the_same_tables() -> None:
                     assert code(reply) == case.expected(), f"{case}: {reply}"
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_only_who_may_read_a_node_hears_of_it() -> None:
     """Everybody may watch every path (addWatch); the event goes to those with READ alone."""
@@ -135,7 +133,6 @@ def test_only_who_may_read_a_node_hears_of_it() -> None:
     assert heard == may
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_another_digest() -> None:
     """getACL shows what the servers have made of the password: the same digest."""
@@ -152,7 +149,6 @@ def test_another_digest() -> None:
         assert reply.body[0][1][2].startswith(b"ann:")
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_digest_switched_off() -> None:
     """Its packets fail and its ACLs are invalid, as for a scheme that nobody knows."""

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from tests.compatibility.conformance.configurations import Difference, compare
 
 ALONE = """\
@@ -45,7 +43,6 @@ server.10=far:2888:3888:observer
 REFUSED = "dataDir=/data\nclientPort=2181\nlocalSessionsEnabled=yes\n"
 
 
-@pytest.mark.slow("repetitions")
 def test_both_read_the_same(tmp_path: Path) -> None:
     texts = {
         "alone": ALONE,

@@ -1,6 +1,6 @@
 """Random requests to Apache ZooKeeper and zkd, side by side.
 
-2,500 requests here; the suite `differential` sends 100,000 and holds the table of differences to
+2,500 requests here; differential.py sends 100,000 and holds the table of differences to
 being in use. Apache beside Apache must agree without any table, which keeps the comparison itself
 honest.
 """
@@ -14,6 +14,7 @@ from tests.compatibility.conformance.differences import EVENT_RULES, REPLY_RULES
 from tests.compatibility.conformance.lockstep import Outcome, report
 from tests.compatibility.conformance.servers import REFERENCE
 from tests.compatibility.conformance.steps import dumps
+from tests.harness import apache
 from tests.harness.servers import ROOT
 
 SEED = 5
@@ -42,8 +43,8 @@ def test_zkd_answers_as_apache_zookeeper() -> None:
     assert _run("zkd", SEED, 2500).requests >= 2500
 
 
+@apache.control
 @pytest.mark.apache
-@pytest.mark.slow("repetitions")
 def test_apache_zookeeper_answers_as_itself() -> None:
     """The comparison finds nothing where there is nothing to find."""
     outcome = _run(REFERENCE, 3, 1000)

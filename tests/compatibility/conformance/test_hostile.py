@@ -139,7 +139,6 @@ def test_random_bytes(unharmed: Server, seed: int) -> None:
         connection.drop()
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("seed", range(4))
 def test_random_requests_in_a_session(unharmed: Server, seed: int) -> None:
     """Well-framed nonsense: an error or the end of the connection, never silence."""
@@ -232,7 +231,6 @@ def test_a_client_that_does_not_read_is_held_back(unharmed: Server) -> None:
     client.drop()
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("behind_a_write", [False, True])
 def test_large_answers_wait_until_the_client_takes_them(
     unharmed: Server, behind_a_write: bool
@@ -284,7 +282,6 @@ def test_a_client_of_too_many_names_is_sent_away(unharmed: Server) -> None:
     client.drop()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_that_does_not_read_its_events_is_bounded(unharmed: Server) -> None:
     """A recursive watch on everything, a busy tree, and nobody at the other end."""
     lazy = wire.Client(unharmed.port)

@@ -1,4 +1,4 @@
-"""Random `reconfig` requests to Apache ZooKeeper and zkd; the suite `differential` sends more."""
+"""Random `reconfig` requests to Apache ZooKeeper and zkd; reconfigs.py sends more."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import pytest
 from tests.compatibility.conformance import reconfigs, servers
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_zkd_reconfigures_as_apache_zookeeper() -> None:
     """An ensemble of one server, 150 requests: each form is both committed and refused."""

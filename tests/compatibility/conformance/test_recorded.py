@@ -8,7 +8,7 @@ import pytest
 
 from tests.compatibility.conformance import recorded
 from tests.compatibility.conformance.lockstep import report
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 
 FILES = sorted(recorded.FOLDER.glob("*.xz"))
 FURTHER_SEEDS = ("seed-2", "seed-3", "seed-4")
@@ -20,7 +20,7 @@ def test_there_are_recordings() -> None:
 
 @pytest.mark.parametrize(
     "path",
-    [slow(path) if path.stem in FURTHER_SEEDS else path for path in FILES],
+    [in_suite("compatibility", path) if path.stem in FURTHER_SEEDS else path for path in FILES],
     ids=lambda path: path.stem,
 )
 def test_zkd_answers_as_recorded(path: Path) -> None:

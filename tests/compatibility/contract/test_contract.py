@@ -91,8 +91,7 @@ def test_codes_of_errors(promised: Surface) -> None:
     assert broken(promised.get("codes", []), sorted(surface.possible_codes())) == []
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("repetitions")
+@pytest.mark.system
 def test_the_next_record_will_have_the_codes() -> None:
     assert {"log_corrupt", "unknown_key", "no_leader", "bad_version"} <= set(surface.codes())
 
@@ -174,7 +173,7 @@ def test_which_signatures_accept_the_old_calls() -> None:
 
 
 @pytest.mark.parametrize("word", surface.WORDS)
-@pytest.mark.heavy
+@pytest.mark.system
 def test_lines_of_four_letter_words(promised: Surface, word: str) -> None:
     """Each role has the lines that it had."""
 
@@ -189,13 +188,13 @@ def test_lines_of_four_letter_words(promised: Surface, word: str) -> None:
 
 
 @pytest.mark.parametrize("group", ["attributes", "fields", "prometheus", "routes"])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_what_servers_answer(promised: Surface, group: str) -> None:
     assert broken(promised[group], running()[group]) == []
 
 
 @pytest.mark.parametrize("group", ["api", "printed"])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_fields_of_the_api_and_of_commands(promised: Surface, group: str) -> None:
     """A list that is empty in this run, such as the list of problems, shows no fields. A compiled
     installation gives no reason for being plain Python."""

@@ -20,7 +20,7 @@ PLUGIN = Path(__file__).with_name("plugin")
 KEY = "test key"
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_an_old_auth_plugin_is_installed_and_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

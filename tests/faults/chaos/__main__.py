@@ -1,4 +1,4 @@
-"""The suite `crashes`: 50 kills of each process of one server, all fail points, all stalls.
+"""Crashes: 50 kills of each process of one server, all fail points, all stalls.
 
     python -m tests.faults.chaos --only storage --rounds 5 --seed 7
 

@@ -24,7 +24,9 @@ from tests.faults.chaos.history import Event, History, Mark, Note, Op
 from tests.faults.chaos.load import Load, Shape
 from tests.harness import process_tree
 from tests.harness.servers import Server, ServerFailed
+from tests.harness.waiting import until_async
 
+ANSWERED_MIN = 200
 RESTART_BOUND_S = 15.0
 """From a process's death until it runs again."""
 
@@ -217,6 +219,7 @@ async def run(
             _mark(history, Note.HEALED, "")
             await _all_served(load, bounds.answer_s)
             outcome.faults += 1
+        await enough_answers(history)
         await load.finish(bounds.answer_s)
         async with asyncio.timeout(bounds.answer_s):
             await load.audit()
@@ -230,6 +233,11 @@ async def run(
     return outcome
 
 
+async def enough_answers(history: History) -> None:
+    """Wait until the history is worth judging, however soon the server was back."""
+    await until_async(lambda: sum(op.answered for op in history.ops) > ANSWERED_MIN, why="answers")
+
+
 async def start_and_run(server: Server, faults: Sequence[Fault], **options: Any) -> Outcome:
     """Start the server, and call `run` with these options."""
     server.spawn()
@@ -241,7 +249,6 @@ async def start_and_run(server: Server, faults: Sequence[Fault], **options: Any)
 
 ROUNDS = int(os.environ.get("ZKD_CHAOS_ROUNDS", "3"))
 SEED = int(os.environ.get("ZKD_CHAOS_SEED", "1"))
-ANSWERED_MIN = 200
 
 
 def scenario(

@@ -17,7 +17,7 @@ import time
 from dataclasses import dataclass
 
 from tests.faults.chaos.checker import Violation, check
-from tests.faults.chaos.harness import Bounds, Outcome
+from tests.faults.chaos.harness import Bounds, Outcome, enough_answers
 from tests.faults.chaos.history import History, Mark, Note
 from tests.faults.chaos.load import Load, Shape
 from tests.harness.servers import Server, ServerFailed
@@ -31,6 +31,8 @@ NOT_REACHED = (
 pass; the storage's own tests kill there."""
 AFTER_A_DEATH_OF = {"peer.between-begins": "storage"}
 """Points that are passed only when another process comes back while the rest is there."""
+ONCE_IN_A_LIFE = ("log.incarnation", "peer.before-incarnation", "recovery.replayed")
+"""Points that a process passes only at its start."""
 CAUSE_S = 0.7
 SETTINGS = {
     "flush.interval": "20",
@@ -101,6 +103,7 @@ async def kill_at(
         server.spawn()
         await server.ready()
         outcome.faults = 1
+        await enough_answers(history)
         await load.finish(bounds.answer_s)
         async with asyncio.timeout(bounds.answer_s):
             await load.audit()

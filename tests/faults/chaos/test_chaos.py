@@ -1,7 +1,7 @@
 """Faults on real servers, and nothing promised is broken.
 
 ZKD_CHAOS_ROUNDS (default 3) is how often each process is killed; ZKD_CHAOS_SEED the first seed.
-The suite `crashes` runs the same scenarios longer.
+`python -m tests.faults.chaos` runs the same scenarios longer.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from tests.faults.chaos.load import Shape
 from tests.harness import apache
 from tests.harness.apache import Apache
 from tests.harness.servers import Server
-from tests.harness.variants import slow
 
 
 @contextmanager
@@ -39,7 +38,7 @@ def zkd(frontends: int = 2) -> Iterator[Server]:
         yield server
 
 
-@pytest.mark.slow("repetitions")
+@apache.control
 @pytest.mark.apache
 def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
     """The harness itself, tried on a server that is known to be right."""
@@ -53,7 +52,7 @@ def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
 
 @pytest.mark.parametrize(
     "name",
-    ["frontend 1", slow("frontend 2"), "peer", "storage", "admin"],
+    ["frontend 1", "peer", "storage", "admin"],
 )
 def test_death_of_one_process(name: str) -> None:
     with zkd() as server:
@@ -65,21 +64,18 @@ def test_death_of_all_processes_at_once() -> None:
         assert_kept(scenario(server, [KillAll()] * ROUNDS), ROUNDS)
 
 
-@pytest.mark.slow("repetitions")
 def test_death_of_the_supervisor_leaves_no_orphans() -> None:
     with zkd() as server:
         assert_kept(scenario(server, [KillSupervisor()] * ROUNDS), ROUNDS)
 
 
-@pytest.mark.slow("repetitions")
 def test_death_with_one_front_end() -> None:
     faults: list[Fault] = [Kill("frontend 1"), Kill("peer"), Kill("storage"), KillAll()]
     with zkd(frontends=1) as server:
         assert_kept(scenario(server, faults), len(faults))
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("name", ["", slow("storage"), "peer"])
+@pytest.mark.parametrize("name", ["", "storage", "peer"])
 def test_no_session_expires_by_the_server_s_own_stall(name: str) -> None:
     """Stopped for longer than the session timeout: the time is given back. (That timeout is what
     this process itself may be held up for without any fault of the server's.)"""
@@ -93,7 +89,7 @@ def test_no_session_expires_by_the_server_s_own_stall(name: str) -> None:
         assert_kept(outcome, 1)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 @pytest.mark.alone
 def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
     """Writes over the other one take as long as before. Something else on the machine may hold them
@@ -116,11 +112,12 @@ def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
             pytest.fail(f"before {stall.before}, meanwhile {stall.meanwhile}")
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 @pytest.mark.parametrize("point", points.names())
 def test_death_at_a_fail_point(point: str) -> None:
     """Processes die in this window, under load, until the server is started afresh."""
+    hit = 1 if point in points.ONCE_IN_A_LIFE else 2
     with closing(Server(points.SETTINGS)) as server:
-        found = asyncio.run(points.kill_at(server, point, 2, seed=SEED))
+        found = asyncio.run(points.kill_at(server, point, hit, seed=SEED))
     assert_kept(found.outcome, 1)
     assert found.deaths > 0

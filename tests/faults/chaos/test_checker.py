@@ -17,7 +17,6 @@ def test_nothing_is_found_in_a_correct_history(seed: int) -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.slow("repetitions")
 def test_planted_fault_is_found(fault: str) -> None:
     assert_found(fault, check)
 

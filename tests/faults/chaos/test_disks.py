@@ -17,8 +17,6 @@ from tests.harness.disks import Disk
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 
-pytestmark = pytest.mark.slow("repetitions")  # not every machine has loop devices
-
 
 def append(path: Path, data: bytes, *, sync: bool = True) -> None:
     with path.open("ab", buffering=0) as file:

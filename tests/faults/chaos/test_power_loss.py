@@ -24,7 +24,7 @@ import pytest
 from tests.faults.chaos.file_steps import END, FileSteps
 from tests.faults.chaos.harness import ROUNDS, SEED, Bounds, assert_kept, scenario
 from tests.faults.chaos.load import Shape
-from tests.harness import forking, moments, releases, wire
+from tests.harness import moments, releases, wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.disks import Disk
 from tests.harness.servers import ROOT, Server
@@ -46,7 +46,7 @@ from zkd import cli
 from zkd.storage.files import find_log, value_files
 from zkd.storage.txnlog.log import LogReader
 
-pytestmark = pytest.mark.slow("repetitions")  # not every machine has loop devices
+pytestmark = pytest.mark.suite("faults")
 
 VALUES = {"log.values.threshold": "90"}
 """The longer transactions go to value files."""
@@ -62,12 +62,6 @@ BUSY = {
 """Flushes, checkpoints, purges, snapshots and segments come often, and value files are used."""
 VECTORS = ROOT / "tests" / "vectors"
 RECONFIG = 16
-
-
-@pytest.fixture(autouse=True)
-def _forked_servers() -> None:
-    """Each test starts dozens of servers."""
-    forking.allow(True)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""500 inputs for each target, and all that was ever found; the suite `fuzz` does a million."""
+"""500 inputs for each target, and all that was ever found; the suite `faults` tries more."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import pytest
 
 from tests.faults.fuzz.__main__ import NAMES, fuzz
 from tests.faults.fuzz.one import UNGUIDED
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 
 RUNS = 500
 
 
-@pytest.mark.parametrize("guided", [False, slow(True)])
+@pytest.mark.parametrize("guided", [False, in_suite("faults", True)])
 def test_no_input_of_strangers_is_too_much(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guided: bool
 ) -> None:

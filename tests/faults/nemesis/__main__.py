@@ -108,7 +108,7 @@ def _planned(given: Namespace, seed: int) -> Plan:
 
 def _summary(file: Path) -> str:
     if not file.exists():
-        raise CannotRun(f"there is no {file}: run `make suite NAME=chaos` first")
+        raise CannotRun(f"there is no {file}: run the nemesis first")
     try:
         return results.summary(results.read(file))
     except ValueError as error:

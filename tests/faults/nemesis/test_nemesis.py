@@ -1,4 +1,4 @@
-"""About three minutes of the nemesis, with fixed seeds."""
+"""The nemesis with chosen faults. `.ci/run` and the suite `faults` run it with random ones."""
 
 from __future__ import annotations
 
@@ -7,40 +7,41 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.nemesis.plan import plan
+from tests.faults.nemesis.plan import MODES_FROM, Episode, Fault, Plan
 from tests.faults.nemesis.run import Options, run
+from tests.faults.nemesis.topology import Topology
 from tests.harness import disks, network, preloads
-from tests.harness.variants import slow
 
-SEEDS = (
-    22,
-    100,
-    slow(2, suite="ensembles"),
-    slow(18, suite="ensembles"),
-    slow(19, suite="ensembles"),
-)
-"""The first two have only this checkout, so faults of other releases cannot fail `make test`.
-Seed 19 restarts a member of Apache ZooKeeper that a reconfiguration has removed."""
-EPISODES = {100: (3, 8, 13, 15)}
-"""Of the seed that is played in part: resets, a frozen relay, a long cut, a vanished machine."""
-HEALS_WITHIN_S = 300.0
-"""More than a busy machine needs. This test judges safety, not speed."""
+HEALS_WITHIN_S = 120.0
+"""More than a busy machine needs. These tests judge safety, not speed."""
 PACE_S = 0.3
+LEADER, FOLLOWER, ALL = 0, 1, (0, 1, 2)
 
 
-@pytest.mark.slow("ensembles")
-@pytest.mark.parametrize("seed", SEEDS)
-def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
+def play(out: Path, *faults: Fault) -> None:
+    """Strike three members with these faults in turn, and apply all checks."""
     if reason := network.missing() or disks.missing() or preloads.missing():
         pytest.skip(reason)
-    out = Path(os.environ.get("ZKD_KEEP", tmp_path))
+    out = Path(os.environ.get("ZKD_KEEP", out))
     options = Options(out, heals_within_s=HEALS_WITHIN_S, pace_s=PACE_S, say=print)
-    episodes = EPISODES.get(seed, ())
-    result = run(plan(seed).only(episodes) if episodes else plan(seed), options)
-    assert not result.violations, (
-        f"kept in {options.kept(seed)}; to repeat it: python -m tests.faults.nemesis --seed {seed} "
-        f"--heals-within {HEALS_WITHIN_S:g} --pace {PACE_S:g}"
-        + "".join(f" --episode {number}" for number in episodes)
-    )
-    assert result.faults
+    episodes = tuple(Episode(number, (fault,)) for number, fault in enumerate(faults, 1))
+    result = run(Plan(MODES_FROM, Topology("ZZZ", voters=3), episodes), options)
+    assert not result.violations, f"kept in {options.kept(MODES_FROM)}"
+    assert result.faults == len(faults)
     assert result.writes
+
+
+def cut_off(rank: int) -> Fault:
+    cuts = tuple((one, other) for one in ALL for other in ALL if (one == rank) != (other == rank))
+    return Fault("isolate", (rank,), lasts_s=3.0, cuts=cuts)
+
+
+def test_a_crash_and_partitions_break_no_promise(tmp_path: Path) -> None:
+    crash, backup = Fault("kill", (LEADER,), lasts_s=1.0), Fault("backup", (FOLLOWER,))
+    play(tmp_path, crash, cut_off(LEADER), cut_off(FOLLOWER), backup)
+
+
+def test_a_failing_disk_and_a_power_loss_break_no_promise(tmp_path: Path) -> None:
+    play(
+        tmp_path, Fault("disk-fails", (LEADER,), lasts_s=2.0), Fault("power-all", ALL, lasts_s=0.5)
+    )

@@ -26,7 +26,7 @@ from tests.harness.waiting import WITHIN_S, until_async
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.histories import backup_history
 
-pytestmark = pytest.mark.slow("ensembles")
+pytestmark = pytest.mark.suite("faults")
 
 TOP = "/top"
 TIMEOUT_MS = 30_000

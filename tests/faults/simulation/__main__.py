@@ -1,8 +1,8 @@
 """`python -m tests.faults.simulation SEED`: one seed, its plan and what came of it, a trace if it
 failed.
 
-`--seeds A-B` runs many, `--jobs N` of them at a time, and ends with what was met. The exit status
-is 0 only if everything held.
+`--seeds A-B` and `--sample COUNT` run many, `--jobs N` of them at a time, and end with what was
+met. The exit status is 0 only if everything held.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import multiprocessing
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
-from tests.faults.simulation.plan import plan
+from tests.faults.simulation.plan import plan, sample
 from tests.faults.simulation.run import Result, run
 from tests.runner import CommandLine, run_program
 
@@ -38,7 +38,7 @@ def results(seeds: Iterable[int], jobs: int) -> Iterator[Result]:
         yield from pool.imap_unordered(run, seeds, chunksize=8)
 
 
-def report_many(seeds: range, jobs: int) -> bool:
+def report_many(seeds: Sequence[int], jobs: int) -> bool:
     began_s = time.monotonic()
     counts: Counter[str] = Counter()
     failed: list[Result] = []
@@ -53,7 +53,8 @@ def report_many(seeds: range, jobs: int) -> bool:
     took_s = time.monotonic() - began_s
     print(f"\n{len(seeds)} seeds in {took_s:.0f} s, {len(failed)} failed")
     if failed:
-        print(f"for a trace: python -m tests.faults.simulation {failed[0].plan.seed}")
+        again = f"{sys.executable} -m tests.faults.simulation {failed[0].plan.seed}"
+        print(f"to repeat it, with a trace: {again}")
     return not failed
 
 
@@ -65,14 +66,17 @@ def seeds_of(text: str) -> range:
 def main(command: CommandLine) -> bool:
     command.add_argument("seed", nargs="?", type=int)
     command.option("--seeds", None, "many seeds, as in 0-299", type=seeds_of)
+    command.option("--sample", None, "many seeds, from all ranges", type=int, metavar="COUNT")
+    command.option("--key", "1", "any text; it determines the sample")
     command.option("--jobs", 1, "seeds at a time")
     command.option("--lines", TRACE_LINES, "of a failing seed's trace")
     command.option("--trace", False, "print the whole trace, even if the seed holds")
     options = command.parse_args()
-    if (options.seed is None) == (options.seeds is None):
-        command.error("name a seed, or --seeds A-B")
-    if options.seeds is not None:
-        return report_many(options.seeds, options.jobs)
+    if [options.seed, options.seeds, options.sample].count(None) != 2:
+        command.error("name one of a seed, --seeds A-B and --sample COUNT")
+    if options.seed is None:
+        seeds = sample(options.sample, options.key) if options.seeds is None else options.seeds
+        return report_many(seeds, options.jobs)
     return report(options.seed, lines=options.lines, whole=options.trace)
 
 

@@ -48,6 +48,9 @@ MARKED = 120_000
 """From this seed on some servers or all detect old disks, and volumes are often rolled back. These
 lives are short, and have no trial."""
 
+BOUNDS = (0, RECONFIGURED, EDITED, FLUSHED, OPERATED, RESUMED, BEATING, RELAYED, STALE, MARKED)
+RANGES = [range(first, end) for first, end in itertools.pairwise((*BOUNDS, 10**6))]
+
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
 
@@ -212,6 +215,12 @@ def plan(seed: int) -> Plan:
         return dataclasses.replace(the_plan, trial="split_region") if splits else the_plan
     beats = random.Random(f"beats {seed}").random() < (0.2 if seed % GENTLE else 0.5)
     return _with_lasting_clients(_with_heartbeats(the_plan, seed) if beats else the_plan, seed)
+
+
+def sample(count: int, key: str) -> list[int]:
+    """Return seeds from each range in turn. The key, such as a commit, determines them."""
+    rng = random.Random(key)
+    return [rng.choice(seeds) for seeds in itertools.islice(itertools.cycle(RANGES), count)]
 
 
 def seeds_with(trial: str, count: int) -> list[int]:

@@ -3,7 +3,6 @@
 `seeds` are fixed, and start shortly before the one that finds it where that is not among the first.
 From 40,000 on they are a few that each find it, because those lives are longer.
 `blind` leaves out the rules that would see the fault itself: then its result must show.
-`make test` has the first case for each rule.
 """
 
 from __future__ import annotations
@@ -17,7 +16,6 @@ import pytest
 from tests.faults.simulation.mutations import MUTATIONS, mutated
 from tests.faults.simulation.plan import EDITED, MARKED, RELAYED, seeds_with
 from tests.faults.simulation.run import Result, run
-from tests.harness.variants import slow
 
 TELLING = frozenset({"durable", "promises"})
 """The rules on what a server says, whatever comes of it."""
@@ -115,14 +113,8 @@ def first_found(which: Case) -> Result | None:
     return None
 
 
-def is_first_of_its_rules(which: Case) -> bool:
-    return which is next(one for one in CASES if one.rules >= which.rules)
-
-
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize(
-    "which", [one if is_first_of_its_rules(one) else slow(one) for one in CASES], ids=str
-)
+@pytest.mark.suite("mutations")
+@pytest.mark.parametrize("which", CASES, ids=str)
 def test_a_broken_protocol_is_found_out(which: Case, sources: Executor) -> None:
     """The seed that finds the fault holds without the fault."""
     result = sources.submit(first_found, which).result()

@@ -1,4 +1,4 @@
-"""The first seeds hold, and meet everything that can happen; the suite `simulation` does 20,000."""
+"""The first seeds hold, and meet everything that can happen; `--sample` tries others."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.faults.simulation.plan import (
     seeds_with,
 )
 from tests.faults.simulation.run import run
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 
 SEEDS = range(300)
 
@@ -44,7 +44,7 @@ def test_nothing_is_lost_and_all_heal() -> None:
     assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:40]) if r.failure] == []
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
     results = [run(seed) for seed in SEEDS]
     assert [(r.plan.seed, r.failure) for r in results if r.failure] == []
@@ -55,7 +55,7 @@ def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
     assert counts["transactions"] > 100 * len(SEEDS) // 2
 
 
-@pytest.mark.parametrize("seeds", [20, slow(60)])
+@pytest.mark.parametrize("seeds", [20, in_suite("faults", 60)])
 def test_members_may_change_meanwhile(seeds: int) -> None:
     """Also the leader, most voters at once, and while servers crash and networks break."""
     counts: Counter[str] = Counter()
@@ -66,8 +66,8 @@ def test_members_may_change_meanwhile(seeds: int) -> None:
     assert counts["reconfigurations"] > seeds // 2
 
 
-@pytest.mark.parametrize("seeds", [10, slow(40)])
-@pytest.mark.slow("repetitions")
+@pytest.mark.parametrize("seeds", [10, in_suite("faults", 40)])
+@pytest.mark.suite("faults")
 def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
     """In the files of all servers or of some, and restart them in any order."""
     counts: Counter[str] = Counter()
@@ -78,7 +78,7 @@ def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
     assert counts["edited lists serve"] > seeds
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
     """Then a leader that hands over is followed by the one that it names."""
     counts: Counter[str] = Counter()
@@ -89,7 +89,7 @@ def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
     assert counts["leaders appointed"] > 2
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     """Also while disks stall and links are saturated, among all other faults."""
     counts: Counter[str] = Counter()
@@ -105,7 +105,7 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 def test_some_servers_or_all_use_heartbeats() -> None:
     counts: Counter[str] = Counter()
     for seed in range(BEATING, BEATING + 10):
@@ -116,8 +116,8 @@ def test_some_servers_or_all_use_heartbeats() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("seeds", [6, slow(100)])
+@pytest.mark.suite("faults")
+@pytest.mark.parametrize("seeds", [6, in_suite("faults", 100)])
 def test_regions_return_to_one_stream(seeds: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(RELAYED, RELAYED + seeds):
@@ -145,7 +145,7 @@ def test_connections_outlast_roles() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("faults")
 def test_observers_serve_old_data() -> None:
     counts: Counter[str] = Counter()
     for seed in (
@@ -189,7 +189,6 @@ def traced(seed: int, hash_seed: str) -> bytes:
     return done.stdout
 
 
-@pytest.mark.slow("repetitions")
 def test_a_seed_is_one_run_in_every_process() -> None:
     assert traced(5, "1") == traced(5, "2")
     assert traced(OPERATED + 7, "1") == traced(OPERATED + 7, "2")
@@ -239,7 +238,6 @@ def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing() -> N
 
 
 @pytest.mark.parametrize(("seed", "emptied"), [(101434, 2), (102694, 2), (137241, 1)])
-@pytest.mark.slow("repetitions")
 def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied):
     result = run(seed)
     assert (result.failure, result.counts["emptied observers"]) == (None, emptied)
@@ -256,7 +254,6 @@ def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None
     assert run(43057).failure is None
 
 
-@pytest.mark.slow("repetitions")
 def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
     assert run(40975).failure is None
@@ -267,7 +264,6 @@ def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same()
     assert run(48080).failure is None
 
 
-@pytest.mark.slow("repetitions")
 def test_a_leader_that_is_elected_again_after_its_retirement_retires_again() -> None:
     """Until then a member did not find it, because all lists called it an observer."""
     assert run(46796).failure is None

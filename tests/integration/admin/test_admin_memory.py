@@ -110,7 +110,7 @@ def test_a_plan_does_not_hold_the_data_that_it_deletes(large: Server) -> None:
     assert plan["deleted"] == len(PATHS)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("scale")
 def test_the_budget_limits_pages_exports_and_plans(large: Server) -> None:
     api, client = Api(port_of(large)).signed_in("a", "b"), large.client()
     client.create("/some")
@@ -156,7 +156,6 @@ def anonymous_mb(pid: int) -> float:
     return int(status.split("RssAnon:")[1].split()[0]) / 1024
 
 
-@pytest.mark.slow("repetitions")
 def test_the_memory_of_a_search_in_the_history_is_returned() -> None:
     with server(ON) as running:
         client, api = running.client(), Api(port_of(running))

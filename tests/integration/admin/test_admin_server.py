@@ -89,7 +89,7 @@ def test_in_an_ensemble_it_answers_as_apache_zookeeper(recorded: Recorded) -> No
         assert ask_all(port_of(one), "/commands/monitor").json["server_state"] == "looking"
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.apache
 def test_the_commands_of_debians_apache_zookeeper_are_all_here(
     alone: tuple[Server, int], tmp_path: Path

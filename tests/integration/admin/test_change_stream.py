@@ -7,7 +7,6 @@ import socket
 import threading
 import time
 
-import pytest
 from kazoo.security import make_digest_acl
 
 from tests.harness.admin import STREAM, Listener, ask, began
@@ -34,7 +33,6 @@ def write(one: Server, top: str) -> list[threading.Thread]:
     return threads
 
 
-@pytest.mark.slow("repetitions")
 def test_nothing_is_lost_when_the_admin_process_is_killed_under_load() -> None:
     port = free_port()
     with server(STREAM | {"admin.serverPort": port}) as one:
@@ -90,7 +88,6 @@ def test_who_may_not_read_is_not_told() -> None:
         assert ask(port, "/changes?path=x").status == 400
 
 
-@pytest.mark.slow("repetitions")
 def test_a_slow_reader_is_closed_and_holds_up_nobody() -> None:
     with server(STREAM) as one:
         port = began(one)
@@ -108,7 +105,6 @@ def test_a_slow_reader_is_closed_and_holds_up_nobody() -> None:
         assert ask(port, "/livez").status == 200
 
 
-@pytest.mark.slow("repetitions")
 def test_a_reader_goes_on_at_another_member() -> None:
     with ensemble(3, settings=STREAM) as three:
         ports = {sid: began(member) for sid, member in three.members.items()}
@@ -122,7 +118,6 @@ def test_a_reader_goes_on_at_another_member() -> None:
         assert listener.paths("/b") == ["/b"]
 
 
-@pytest.mark.slow("repetitions")
 def test_a_restore_is_a_gap() -> None:
     """The old history's events are nobody's any more."""
     with server(STREAM | {"admin.rateLimiterIntervalInMS": 0}) as one:

@@ -1,1 +1,1 @@
-"""Each alert of conf/, provoked on real servers: the suite `alerts`."""
+"""Each alert of conf/, provoked on real servers: the suite `operation`."""

@@ -1,6 +1,6 @@
 """The rules in conf/, by `promtool test rules`: each alert fires for its fault and for no other.
 
-The suite `alerts` does the same with real servers (tests/integration/alerts).
+The suite `operation` does the same with real servers (tests/integration/alerts).
 """
 
 from __future__ import annotations
@@ -275,7 +275,7 @@ def test_inhibitions_name_alerts_and_form_no_circle() -> None:
     graphlib.TopologicalSorter(causes).prepare()
 
 
-@pytest.mark.slow("alerts")
+@pytest.mark.suite("operation")
 @pytest.mark.skipif(not shutil.which("amtool"), reason="the suite alerts installs amtool")
 def test_alertmanager_routes_by_severity() -> None:
     file = CONF / "alertmanager.yml"

@@ -60,7 +60,7 @@ class Minio:
 def minio(home: Path) -> Iterator[Minio]:
     programs = Path(os.getenv("ZKD_CURRENT", ""))
     if not all((programs / name).is_file() for name in ("minio", "mc")):
-        pytest.skip("MinIO is not installed: run make suite NAME=backups")
+        pytest.skip("MinIO is not installed: run make suite NAME=operation")
     home.mkdir()
     server = Minio(programs, home, f"127.0.0.1:{free_port()}")
     statement = {

@@ -1,6 +1,6 @@
 """Folders of a real Apache ZooKeeper that was killed under load: imported, exported, started again.
 
-The suite `apache-folders` also runs this with 3.8.0, with packed snapshots, and with an ensemble.
+The suite `compatibility` runs this with 3.8.0, with packed snapshots, and with an ensemble.
 """
 
 from __future__ import annotations
@@ -31,7 +31,6 @@ SETTINGS = {
     "maxSessionTimeout": "600000",
     "znode.container.checkIntervalMs": "3600000",
 }
-SLOW = pytest.mark.slow("apache-folders")
 
 
 @contextlib.contextmanager
@@ -116,14 +115,14 @@ def report(run_zkd: RunZkd, *arguments: object) -> Any:
     return json.loads(printed)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.parametrize(
     ("kind", "packing", "writes"),
     [
         ("apache39", "", 2000),
-        pytest.param("apache", "gz", 30_000, marks=SLOW),
-        pytest.param("apache39", "", 30_000, marks=SLOW),
-        pytest.param("apache39", "snappy", 30_000, marks=SLOW),
+        pytest.param("apache", "gz", 30_000, marks=pytest.mark.suite("compatibility")),
+        pytest.param("apache39", "", 30_000, marks=pytest.mark.suite("compatibility")),
+        pytest.param("apache39", "snappy", 30_000, marks=pytest.mark.suite("compatibility")),
     ],
 )
 def test_there_and_back(
@@ -173,7 +172,7 @@ def test_there_and_back(
     print(f"{kind} {packing}: {len(snapshots)} snapshots, {done}")
 
 
-@SLOW
+@pytest.mark.suite("compatibility")
 @pytest.mark.parametrize("kind", ["apache", "apache39"])
 def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) -> None:
     """Three members with two epochs behind them, each moved by its own files."""

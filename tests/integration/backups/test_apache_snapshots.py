@@ -40,7 +40,7 @@ def place(folder: Path, name: str) -> Path:
     return folder / "data" / "version-2" / name
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.apache
 @pytest.mark.parametrize("method", ["", "gz", "snappy"])
 def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(tmp_path: Path, method: str) -> None:
@@ -75,7 +75,7 @@ def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(tmp_path: Path) -> None:
         assert differences(its, read_tree((one.host, one.port))) == []
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 @pytest.mark.apache
 def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(tmp_path: Path) -> None:
     """It writes none when it stops: of a server's first run there is only snapshot.0."""
@@ -92,7 +92,6 @@ def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(tmp_pat
         assert differences(its, read_tree((one.host, one.port))) == []
 
 
-@pytest.mark.slow("repetitions")
 def test_a_snapshot_by_http_is_sent_as_it_was_written(tmp_path: Path) -> None:
     """Allowed to nobody but who has all permissions on the root; not too often."""
     with server(ON | TYPES | {"admin.rateLimiterIntervalInMS": 3_000_000}) as one:
@@ -126,7 +125,6 @@ def test_a_snapshot_by_http_is_sent_as_it_was_written(tmp_path: Path) -> None:
         assert ask_all(port, "/commands/monitor").json["snapshot_rate_limited_count"] >= 1
 
 
-@pytest.mark.slow("repetitions")
 def test_a_snapshot_takes_the_trees_place_by_http(tmp_path: Path) -> None:
     """What cannot be read stops nothing; clients reconnect to the old state; observers are told."""
     path = "/commands/restore"
@@ -165,7 +163,6 @@ def test_a_snapshot_takes_the_trees_place_by_http(tmp_path: Path) -> None:
         until(lambda: "history was replaced" in one.log.read_text())
 
 
-@pytest.mark.slow("repetitions")
 def test_how_soon_the_next_snapshot_and_the_next_restore_may_come() -> None:
     """By default after 0.3 s and after 5 minutes; a restore that has failed does not count."""
     with server(ON | {"metrics.exporters": "none"}) as one:
@@ -228,7 +225,6 @@ def names(one: Server) -> set[str]:
     return {name for name in found if name.removeprefix("snapshot.").isalnum()}
 
 
-@pytest.mark.slow("repetitions")
 def test_the_server_takes_snapshots_by_a_schedule() -> None:
     settings = {"snapshot.interval": "1s", "snapshot.format": "apache",
                 "autopurge.snapRetainCount": 3}  # fmt: skip

@@ -10,8 +10,6 @@ import shutil
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.harness import wire
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.authors import (
@@ -26,7 +24,6 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 
 
-@pytest.mark.slow("repetitions")
 def test_every_member_knows_the_authors_also_of_a_member_that_is_gone(
     tmp_path: Path, run_zkd
 ) -> None:

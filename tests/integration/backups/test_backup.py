@@ -371,7 +371,6 @@ def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
     assert (status, "Read-only" in printed, "zkd install-service" in printed) == (2, True, True)
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
 def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     backups: Backups, tmp_path: Path, ending: signal.Signals
@@ -393,7 +392,7 @@ def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     assert backups.json("verify")["restored"]["digest_equal"]
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("ensembles")
 def test_follow_outlasts_restarts_restores_and_an_absent_destination(
     run_zkd: RunZkd, zookeeper: Server, tmp_path: Path
 ) -> None:
@@ -441,7 +440,6 @@ def _before_each_put(backups: Backups, kind: str, command: str) -> None:
     backups.use_commands("get", "list", "delete", put=put)
 
 
-@pytest.mark.slow("backups")
 def test_follow_sends_transactions_beside_a_refused_or_slow_snapshot(
     backups: Backups, metrics: Metrics, tmp_path: Path
 ) -> None:
@@ -536,7 +534,7 @@ def test_folders_that_were_put_back_begin_another_timeline(
     assert second.json("verify")["good"]
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("ensembles")
 def test_members_and_an_observer_share_a_destination(
     run_zkd: RunZkd, zookeeper_ensemble: Any, tmp_path: Path
 ) -> None:

@@ -1,6 +1,6 @@
 """The lines of docs/backup.md for rclone and restic, run with those programs.
 
-Only /etc/zkd is replaced, by a temporary directory. The suite `backups` also runs the slow tests,
+Only /etc/zkd is replaced, by a temporary directory. The suite `operation` runs these tests,
 and names a directory with current releases in ZKD_CURRENT.
 """
 
@@ -37,7 +37,7 @@ class Manual:
     def __init__(self, program: str, release: str, home: Path, patch: pytest.MonkeyPatch) -> None:
         directory = "/usr/bin" if release == "debian" else os.getenv("ZKD_CURRENT", "")
         if not directory or not Path(directory, program).exists():
-            how = "run make system" if release == "debian" else "run make suite NAME=backups"
+            how = "run make system" if release == "debian" else "run make suite NAME=operation"
             pytest.skip(f"{program} ({release}) is not installed: {how}")
         for name in list(os.environ):
             if name.upper().startswith(("RESTIC_", "RCLONE_", "AWS_", "XDG_", "HTTP_PROXY")):
@@ -106,9 +106,9 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
     print(f"\n{manual.version}: {time.monotonic() - begun:.1f} s; {second['seconds']} s a backup")
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("operation")
 @pytest.mark.parametrize(
-    "release", ["debian", pytest.param("current", marks=pytest.mark.slow("backups"))]
+    "release", ["debian", pytest.param("current", marks=pytest.mark.suite("operation"))]
 )
 def test_rclone_keeps_a_backup_in_a_directory(
     release: str,
@@ -131,7 +131,7 @@ def _store(tmp_path: Path) -> Iterator[Minio]:
     shutil.rmtree(store.home)
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("operation")
 @pytest.mark.usefixtures("store")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_rclone_keeps_a_backup_in_s3_with_a_key_for_one_bucket(
@@ -144,7 +144,7 @@ def test_rclone_keeps_a_backup_in_s3_with_a_key_for_one_bucket(
     whole_life(Manual("rclone", release, tmp_path, monkeypatch), zookeeper, run_zkd)
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_the_errors_of_s3_reach_the_operator(
     release: str,
@@ -176,7 +176,7 @@ def test_the_errors_of_s3_reach_the_operator(
     assert_refused("QuotaExceeded", "--new-snapshot")
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("operation")
 @pytest.mark.alone
 def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
     store: Minio,
@@ -237,7 +237,7 @@ def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
     assert max(waits) <= 3
 
 
-@pytest.mark.slow("backups")
+@pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_restic_keeps_a_backup(
     release: str,

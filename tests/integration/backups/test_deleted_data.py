@@ -6,8 +6,6 @@ import random
 import shutil
 from pathlib import Path
 
-import pytest
-
 from tests.harness.ensemble import Ensemble
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server
@@ -60,7 +58,6 @@ def test_only_new_files_remove_deleted_data(
     check_clean(zookeeper, run_zkd)
 
 
-@pytest.mark.slow("moments")
 def test_one_snapshot_removes_deleted_data_from_all_members(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:

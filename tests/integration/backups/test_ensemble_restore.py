@@ -90,7 +90,6 @@ def what_stays(tree: Tree) -> dict[str, Any]:
     }
 
 
-@pytest.mark.slow("repetitions")
 def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     follower = next(sid for sid in ensemble.servers if sid != leader)
@@ -233,7 +232,7 @@ def creating(client: KazooClient, path: str) -> Iterator[None]:
         thread.join()
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     one = ensemble.servers[1]
     client = ensemble.client(2)
@@ -249,7 +248,7 @@ def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     assert client.get_children("/busy") == []
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) -> None:
     one = ensemble.servers[1]
     client = ensemble.client(2)
@@ -279,7 +278,7 @@ def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) 
     assert after.keys() == before.keys()
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
     settings = SETTINGS | {
         "standaloneEnabled": "false",
@@ -303,7 +302,7 @@ def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
         assert client.get("/a")[0] == b"2"
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.apache
 @pytest.mark.parametrize("leads", [ZKD, APACHE])
 def test_a_member_of_apache_zookeeper(leads: str) -> None:
@@ -332,7 +331,7 @@ def test_a_member_of_apache_zookeeper(leads: str) -> None:
         assert monitor(mixed.servers[2].port).get("zk_digest_mismatches_count", "0") == "0"
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_all_members_are_restored_while_they_are_stopped_and_that_is_undone() -> None:
     """They were killed right after a write, and have elected a leader on the wrong state since."""
     with Ensemble(3) as ensemble:

@@ -185,7 +185,6 @@ def test_mistakes_are_named(arguments: list[str], code: str, fact: str, run_zkd)
     assert_fails(run_zkd(*arguments), code, fact)
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.zookeeper({"log.retain": 10, "flush.interval": 10})
 def test_nothing_is_lost_with_the_admin_process_or_the_server(zookeeper: Server, run_zkd) -> None:
     with wire.Client(zookeeper.port) as client:
@@ -220,7 +219,6 @@ def test_a_killed_servers_copy_of_the_tree_is_removed_although_the_history_is_of
         until(lambda: not copy.exists())
 
 
-@pytest.mark.slow("repetitions")
 def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zkd) -> None:
     settings = {"log.retain": 10, "flush.interval": 10}
     with zkd.testing.server({**settings, "history.retain": "off"}) as first:

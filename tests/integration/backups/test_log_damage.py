@@ -53,7 +53,6 @@ def test_a_restarted_process_has_storage_flush_past_it(zookeeper: Server, kind: 
     assert_restarts_once(zookeeper, kind)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_members_processes_do_the_same(zookeeper_ensemble: Any) -> None:
     leader = zookeeper_ensemble(3, **LATE_FLUSH).leader()
     for kind in ("frontend", "peer"):

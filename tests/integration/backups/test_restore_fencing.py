@@ -57,7 +57,6 @@ def succeeds(run_zkd: RunZkd, *arguments: object) -> str:
     return printed
 
 
-@pytest.mark.slow("repetitions")
 def test_a_restore_and_its_undo_fence_the_earlier_holders(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
@@ -106,7 +105,6 @@ def test_the_operator_keeps_the_sessions_and_names_a_zxid(
     assert hold(zookeeper.port, "/other").token >> 32 > 5000
 
 
-@pytest.mark.slow("repetitions")
 def test_a_restore_by_http_fences_and_asks_about_another_ensemble(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:
@@ -145,7 +143,7 @@ def test_a_log_that_lacks_its_end_is_continued_above_that_end(
     assert hold(zookeeper.port, "/lock").token > first.token
 
 
-@pytest.mark.slow("moments")
+@pytest.mark.suite("ensembles")
 @pytest.mark.apache
 def test_an_export_after_a_restore_fences_at_apache_zookeeper(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
@@ -159,7 +157,7 @@ def test_an_export_after_a_restore_fences_at_apache_zookeeper(
         assert hold(server.port, "/early").token > first.token + (1 << 32)
 
 
-@pytest.mark.slow("moments")
+@pytest.mark.suite("ensembles")
 def test_restored_members_fence_the_earlier_holders(run_zkd: RunZkd, tmp_path: Path) -> None:
     """One of them has lost its disk, and knows nothing but the snapshot."""
     with Ensemble(3) as ensemble:
@@ -191,7 +189,7 @@ def test_restored_members_fence_the_earlier_holders(run_zkd: RunZkd, tmp_path: P
         again(lambda _: ("--undo",), early, first, second)
 
 
-@pytest.mark.slow("moments")
+@pytest.mark.suite("ensembles")
 def test_members_restored_to_a_moment_without_sessions_answer_earlier_clients(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:

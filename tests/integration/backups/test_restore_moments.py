@@ -65,7 +65,7 @@ def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, r
         assert served(again.port) == load.at(zxid), hex(zxid)
 
 
-@pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.slow("moments"))])
+@pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.suite("faults"))])
 def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, run_zkd) -> None:
     dice = random.Random(rounds)
     retain = "7d" if rounds == 3 else "70s"  # which takes a tree every 10 s
@@ -85,8 +85,7 @@ def test_random_zxids_under_load_equal_the_model(rounds: int, tmp_path: Path, ru
         assert rounds == 3 or files(server, SnapshotFile)
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.slow("moments"))])
+@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.suite("faults"))])
 def test_subtrees_of_random_zxids_come_back_while_clients_work(rounds: int, run_zkd) -> None:
     dice = random.Random(rounds)
     with zkd.testing.server(OFTEN) as server:
@@ -177,7 +176,6 @@ def test_a_killed_restore_leaves_the_old_data_or_the_new(
         assert served(again.port) == load.at(new)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_killed_restore_of_a_subtree_is_finished_by_the_next(zookeeper: Server, run_zkd) -> None:
     client = zookeeper.client()
     client.create("/shop")
@@ -348,7 +346,6 @@ def test_no_space_for_the_temporary_tree(
         assert list(small.iterdir()) == [ballast]
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.zookeeper(**OFTEN)
 def test_the_history_of_a_directory_that_another_ensemble_had_is_refused(
     zookeeper: Server, run_zkd

@@ -250,7 +250,6 @@ def test_a_server_that_goes_back_does_not_take_old_snapshots_for_its_own(tmp_pat
         assert len(list(running.data_dir.glob("snapshots/replaced-*/snapshot.*"))) == 4
 
 
-@pytest.mark.slow("repetitions")
 def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -319,7 +318,6 @@ def test_no_data(tmp_path: Path) -> None:
         snapshot.take(configuration.load(None, {"dataDir": str(tmp_path)}), "zkd", None)
 
 
-@pytest.mark.slow("repetitions")
 def test_the_command(server: Server, tmp_path: Path) -> None:
     server.client().create("/command")
     file = tmp_path / "zoo.cfg"

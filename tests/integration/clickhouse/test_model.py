@@ -207,8 +207,8 @@ def clear(client):
         client.call(wire.DELETE, wire.versioned(path, -1))
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow("ensembles"))])
-@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.suite("ensembles"))])
+@pytest.mark.suite("ensembles")
 def test_a_follower_agrees_with_the_model_through_elections(seed):
     dice, seen = random.Random(seed), set()
     with Ensemble("ZZZ", **SETTINGS, **keeper.ON) as members, Server(SETTINGS) as reference:

@@ -17,12 +17,12 @@ from tests.integration.clickhouse.keeper import CREATE_IF_NOT_EXISTS, ON, REMOVE
 @pytest.mark.parametrize(
     "other",
     [
-        pytest.param("without the key", marks=pytest.mark.slow("ensembles")),
+        pytest.param("without the key", marks=pytest.mark.suite("ensembles")),
         pytest.param("Apache ZooKeeper", marks=pytest.mark.apache),
         pytest.param(
             "1.0.0",
             marks=[
-                pytest.mark.slow("ensembles"),
+                pytest.mark.suite("ensembles"),
                 pytest.mark.skipif(lacks_history(), reason="no history"),
             ],
         ),

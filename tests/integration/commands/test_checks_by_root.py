@@ -8,13 +8,13 @@ import re
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from itertools import cycle
 from pathlib import Path
 
 import pytest
 
 from tests.harness.commands import NOBODY, as_nobody
 from tests.harness.errors import assert_facts
-from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from tests.integration.logins.club import Site
 from zkd import config as configuration
@@ -63,13 +63,10 @@ MISTAKES = [
     "mkdir -m 700 far; mv certs/ca.pem far; ln -s ../far/ca.pem certs",
 ]
 PAIRS = [
-    (pytest.param if number % len(CHECKS) == turn else slow)(
-        check, mistake, id=f"{mistake}-{' '.join(check)}"
-    )
-    for number, mistake in enumerate(MISTAKES)
-    for turn, check in enumerate(CHECKS)
+    pytest.param(check, mistake, id=f"{mistake}-{' '.join(check)}")
+    for mistake, check in zip(MISTAKES, cycle(CHECKS))
 ]
-"""Each check and each mistake is in one pair that is not slow."""
+"""All checks share the code that reads a store, so each mistake is tried with one check."""
 
 
 @pytest.mark.parametrize(("check", "mistake"), PAIRS)

@@ -188,7 +188,6 @@ def test_ctrl_c_while_a_dataclass_is_defined_is_status_130(tmp_path: Path) -> No
 # -- output that cannot be written -----------------------------------------------------------------
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "command",
     [
@@ -260,7 +259,6 @@ def test_a_bad_disk_is_status_2_and_is_named(
 # -- locales and colors ----------------------------------------------------------------------------
 
 
-@pytest.mark.slow("repetitions")
 def test_a_pipe_gets_exact_data_in_any_locale(server: Server, config: Path) -> None:
     def output_of(*words: object, typed: bytes = b"") -> str:
         environment = os.environ | {"PYTHONIOENCODING": "iso-8859-1"}
@@ -288,7 +286,6 @@ def test_a_terminal_gets_escapes_that_are_valid_json(server: Server) -> None:
     assert json.loads(shown.decode("iso-8859-1"))["data"] == PRICE
 
 
-@pytest.mark.slow("repetitions")
 def test_no_color_holds_for_click_and_for_rich(tmp_path: Path) -> None:
     color = re.compile(rb"\x1b\[(\d+;)*[349]\d[;m]")
     (tmp_path / "zoo.cfg").write_text("clientPort=none\n")

@@ -12,7 +12,6 @@ import pytest
 
 from tests.harness.errors import assert_facts
 from tests.harness.servers import Server, ServerFailed, free_port
-from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd import cli
 
@@ -73,8 +72,6 @@ OF_THE_TEXT = {
     "quorum SASL": "no_credentials",
 }
 """The cases that need neither this host nor a plugin, with their codes."""
-STARTED = ("no key store", "rule", "quorum SASL")
-"""The cases whose start is also run by `make test`."""
 
 
 @pytest.fixture(scope="module")
@@ -139,8 +136,7 @@ def test_text_only_reports_only_the_errors_of_the_text(
     assert (status, codes) == ((1, [OF_THE_TEXT[name]]) if name in OF_THE_TEXT else (0, []))
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("name", [name if name in STARTED else slow(name) for name in REFUSED])
+@pytest.mark.parametrize("name", REFUSED)
 def test_the_start_names_the_same_error(name: str, files: Path) -> None:
     lines, expected = REFUSED[name]
     server = configured(lines, files)

@@ -41,7 +41,6 @@ def running() -> Iterator[None]:
     assert server.returncode == 0
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("admin_server", ["true", "false"])
 def test_a_server_is_healthy_while_it_serves(
     port: int, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch, admin_server: str

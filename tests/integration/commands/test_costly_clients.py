@@ -14,7 +14,7 @@ from tests.harness import wire
 from tests.integration.conftest import RunZkd
 from zkd import testing
 
-pytestmark = pytest.mark.slow("large")
+pytestmark = pytest.mark.suite("scale")
 
 WITHIN_S = 15
 Connect = Callable[[], wire.Client]

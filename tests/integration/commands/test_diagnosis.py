@@ -137,7 +137,6 @@ def test_top_shows_what_is_busy_now(server: testing.Server, run_zkd: RunZkd) -> 
     assert found["clients"][hex(client.client_id[0])].startswith("127.0.0.1:")
 
 
-@pytest.mark.slow("repetitions")
 def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: RunZkd) -> None:
     """Of these problems, four-letter words show only the tenant's, and not with this whitelist."""
     settings = {"tenant.my-shop.paths": "/shop", "tenant.my-shop.bytes": 1000}
@@ -200,7 +199,6 @@ def test_the_timeline_marks_an_event_in_the_future(
     assert ["future" in line for line in shown] == [True, False]
 
 
-@pytest.mark.slow("ensembles")
 def test_top_in_a_terminal_survives_a_restart(server: testing.Server) -> None:
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (48, 80))  # room for the three events of a restart
@@ -295,7 +293,6 @@ def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
     assert names == ["server.ready", "server.stopping", "server.stopped"]
 
 
-@pytest.mark.slow("ensembles")
 def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
     with testing.ensemble(3) as ensemble:
         members = list(ensemble.members.values())
@@ -321,7 +318,6 @@ def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
         until(lambda: "connection_lost" in [one["fields"].get("code") for one in events()[seen:]])
 
 
-@pytest.mark.slow("ensembles")
 def test_the_timeline_has_a_full_disk_and_its_end(tmp_path: Path) -> None:
     with mounted(tmp_path, 24), testing.server(dataDir=tmp_path / "data") as server:
         client, filler = server.client(), fill(tmp_path)

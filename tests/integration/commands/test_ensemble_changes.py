@@ -15,7 +15,6 @@ from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
 from tests.harness.errors import assert_fails, codes_in
 from tests.harness.servers import Server, free_port
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import role
 from tests.integration.commands.members import members
@@ -29,11 +28,11 @@ def zkd(run_zkd: RunZkd) -> Callable[..., tuple[int, str]]:
 
 KINDS = [
     pytest.param(Server, id="Zkd"),
-    pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow("repetitions")]),
+    pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.suite("ensembles")]),
 ]
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("kind", KINDS)
 def test_servers_join_leave_and_change_their_role(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -58,7 +57,7 @@ def test_servers_join_leave_and_change_their_role(
         assert [one["id"] for one in json.loads(text)["members"]] == [1, 2, 3, 5]
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_leader_leaves_and_another_takes_over(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -73,7 +72,7 @@ def test_the_leader_leaves_and_another_takes_over(
         assert found.leader() != leader
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("kind", KINDS)
 def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -107,7 +106,7 @@ def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
         assert json.loads(after)["version"] == json.loads(before)["version"]
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 def test_a_host_that_does_not_answer_is_not_added(tmp_path: Path, zkd: RunZkd) -> None:
     """Its connections are accepted by the kernel, as those of a machine that hangs."""
     with members(Server, tmp_path) as found:
@@ -140,7 +139,7 @@ def test_why_the_servers_refuse_a_change(
         assert_fails(zkd("demote", 1, "-s", found.servers[1].hosts), code)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -159,7 +158,7 @@ def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
         assert json.loads(after)["version"] == json.loads(before)["version"]
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
     tmp_path: Path, run_zkd: RunZkd
 ) -> None:
@@ -204,8 +203,8 @@ def test_data_of_another_ensemble_are_never_served(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("lost", [slow(1), 3])
-@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("lost", [1, 3])
+@pytest.mark.suite("ensembles")
 def test_a_new_machine_gets_the_number_of_a_lost_one(
     kind: type[Server], lost: int, tmp_path: Path, zkd: RunZkd
 ) -> None:

@@ -7,8 +7,6 @@ import re
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-
 from tests.harness.ensemble import Ensemble, copy_data
 from tests.harness.errors import assert_fails
 from tests.harness.servers import Server
@@ -18,7 +16,6 @@ from tests.integration.conftest import RunZkd
 from zkd import testing
 
 
-@pytest.mark.slow("repetitions")
 def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
     with Ensemble(3, 1) as ensemble:
         hosts = ",".join(server.hosts for server in ensemble.servers.values())
@@ -42,7 +39,6 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
         )
 
 
-@pytest.mark.slow("repetitions")
 def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zkd: RunZkd) -> None:
     """The members are read in a session then. Their lines have the client ports."""
     with members(Server, tmp_path) as found:

@@ -31,7 +31,7 @@ def hosts_of(ensemble: Ensemble) -> str:
     return ",".join(server.hosts for server in ensemble.servers.values())
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 def test_all_restart_under_load_and_the_leader_is_last(tmp_path: Path, run_zkd: RunZkd) -> None:
     with Ensemble(3, 1) as ensemble, operator(tmp_path, restarts(ensemble)) as order:
         leader, hosts = ensemble.leader(), hosts_of(ensemble)
@@ -53,7 +53,7 @@ def test_all_restart_under_load_and_the_leader_is_last(tmp_path: Path, run_zkd: 
         ensemble.alike(writer.stop())
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_a_leader_without_clients_restarts_like_any_other(tmp_path: Path, run_zkd: RunZkd) -> None:
     with (
         Ensemble(3, started=False, leaderServes="no") as ensemble,
@@ -70,7 +70,7 @@ def test_a_leader_without_clients_restarts_like_any_other(tmp_path: Path, run_zk
         assert (status, order) == (0, [1, 2, 3]), text
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: RunZkd) -> None:
     with Ensemble(3) as ensemble, operator(tmp_path, restarts(ensemble)) as order:
         hosts, first = hosts_of(ensemble), min({1, 2, 3} - {ensemble.leader()})
@@ -92,7 +92,7 @@ def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: Run
         assert f"--done {','.join(map(str, sorted(order)))}" in text
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_ctrl_c_names_the_member_that_may_be_down() -> None:
     with Ensemble(3) as ensemble:
         first = min({1, 2, 3} - {ensemble.leader()})
@@ -104,7 +104,7 @@ def test_ctrl_c_names_the_member_that_may_be_down() -> None:
     assert "zkd ensemble restart " in done.stderr
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_a_change_with_which_a_server_does_not_return_is_undone(
     tmp_path: Path, run_zkd: RunZkd
 ) -> None:
@@ -123,7 +123,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         assert "--done" not in text
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_a_new_server_of_edited_lists_may_lead_meanwhile(tmp_path: Path, run_zkd: RunZkd) -> None:
     """It is not restarted, and the others keep up with it."""
     with Ensemble(3) as ensemble:

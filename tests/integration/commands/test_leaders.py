@@ -61,7 +61,6 @@ def until_listed(api, wanted):
     return until(look, why=lambda: api.get("/locks"))
 
 
-@pytest.mark.slow("repetitions")
 def test_the_command_and_the_console_show_each_leader_once(server, owner, run_zkd):
     def command(*arguments):
         return json.loads(run_zkd("locks", "--json", *arguments)[1])["locks"]
@@ -98,7 +97,6 @@ def test_programs_still_find_the_queue_of_a_solr_election(server, owner, run_zkd
     assert (f"{leader}: " in text, f"{queue}: " in text) == (True, False)
 
 
-@pytest.mark.slow("repetitions")
 def test_many_leaders_cost_no_round_trips_and_hide_no_lock(server, owner, run_zkd, monkeypatch):
     plain = [f"/many/plain{number}/leader" for number in range(20)]
     for path in plain:

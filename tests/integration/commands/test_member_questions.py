@@ -124,7 +124,6 @@ def test_the_overview_has_the_load_of_members_without_client_ports(three: Ensemb
     until(lambda: not unknown(), why=unknown)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_has_the_same_user_at_every_member(three: Ensemble) -> None:
     client = three.client(2, auth_data=[("digest", "ann:secret"), ("digest", "bob:secret")])
     client.create("/lock/lock-", ephemeral=True, sequence=True, makepath=True)

@@ -1,4 +1,4 @@
-"""`zkd migrate` of a standalone server without systemd. The suite `migrations` has whole sites."""
+"""`zkd migrate` of a standalone server without systemd. The suite `packages` has whole sites."""
 
 from __future__ import annotations
 

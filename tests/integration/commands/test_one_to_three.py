@@ -91,7 +91,7 @@ def hosts(tmp_path: Path) -> Iterator[Hosts]:
         yield Hosts(tmp_path, stack)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_no_order_of_starts_loses_a_write(hosts: Hosts, run_zkd: RunZkd) -> None:
     three = {f"server.{sid}": line for sid, line in lines([1, 2, 3]).items()}
     three |= KEY

@@ -64,7 +64,6 @@ def test_the_sessions_of_all_front_ends_with_their_ephemerals(
             client.drop()
 
 
-@pytest.mark.slow("repetitions")
 def test_every_member_lists_the_sessions_of_its_clients(run_zkd: RunZkd) -> None:
     """Only the leader tracks global sessions, and only its own member knows a local session."""
     with Ensemble(localSessionsEnabled="true", localSessionsUpgradingEnabled="true") as ensemble:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
 from zkd.storage.files import MARK_NAME
 
 
-@pytest.mark.slow("repetitions")
 def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
     with Ensemble(1, standaloneEnabled="false", **{"flush.interval": "1h"}) as ensemble:
         (member,) = ensemble.servers.values()

@@ -98,7 +98,7 @@ def lines_of(text: str) -> list[str]:
     return [line for line in kept if line not in greeting and not line.startswith(greeting[:4])]
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("compatibility")
 def test_output_is_zkclis(apache_zookeeper: Apache) -> None:
     """The same lines to both shells, on one server: the same output, but for times and zxids."""
     _, their_out, their_err = apache.shell(
@@ -162,7 +162,6 @@ def test_history_keeps_no_passwords(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.slow("repetitions")
 def test_data_is_escaped_on_a_terminal_and_untouched_in_a_pipe(target: Target, root: str) -> None:
     import pty
 

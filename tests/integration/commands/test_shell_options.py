@@ -118,7 +118,6 @@ def test_children_are_followed_through_deletion_and_creation(
         until(lambda: listed() == [None, [], ["b"], None, []])
 
 
-@pytest.mark.slow("repetitions")
 def test_data_is_followed_through_a_lost_connection_and_an_expired_session(
     target: Target, root: str, tmp_path: Path
 ) -> None:

@@ -150,7 +150,6 @@ MOMENTS = [
 ]  # fmt: skip
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("view", "conditions"), [("znodes", PATHS + PARENTS), ("history", PATHS + MOMENTS)]
 )
@@ -279,7 +278,6 @@ def test_the_time_limit_ends_a_query_whose_output_is_not_read(scene: Scene) -> N
 ONE_STEP = "SELECT hex(zeroblob(10000000)) LIKE '%' || hex(zeroblob(20000)) || '1'"
 
 
-@pytest.mark.slow("repetitions")
 def test_the_time_limit_and_ctrl_c_end_one_long_step(scene: Scene) -> None:
     timed = [*COMMAND, "--timeout=0.5s", scene.server.data_dir, ONE_STEP]
     warning = " FROM znodes WHERE path = '/' AND size < lower('x')"
@@ -299,7 +297,6 @@ def test_the_time_limit_and_ctrl_c_end_one_long_step(scene: Scene) -> None:
             second.kill()
 
 
-@pytest.mark.slow("repetitions")
 def test_the_output_has_a_limit_of_memory(scene: Scene) -> None:
     query = "SELECT " + ", ".join(["zeroblob(60000000)"] * 3)
     command = [*COMMAND, "--json", scene.server.data_dir, query]

@@ -74,7 +74,6 @@ def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> No
         assert (problem["member"], problem["reason_code"]) == (1, "snapshot_failed")
 
 
-@pytest.mark.slow("repetitions")
 def test_a_quorum_port_that_is_taken_or_wrong_is_named(run_zkd: RunZkd) -> None:
     with Ensemble(3, started=False) as ensemble:
         with occupied(ensemble, 3, QUORUM_PORT):
@@ -106,7 +105,6 @@ def test_a_process_that_hangs_or_cannot_start_is_named(run_zkd: RunZkd) -> None:
         shown(run_zkd, server, "process_failing", "storage")
 
 
-@pytest.mark.slow("repetitions")
 def test_read_only_mode_and_a_join_on_a_hung_disk_name_their_causes(run_zkd: RunZkd) -> None:
     with Ensemble(3, started=False, **{"readonlymode.enabled": True}) as ensemble:
         server = ensemble.servers[1]
@@ -118,7 +116,6 @@ def test_read_only_mode_and_a_join_on_a_hung_disk_name_their_causes(run_zkd: Run
         ensemble.all_serve()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_stalled_disk_is_named_before_the_sync_limit(run_zkd: RunZkd) -> None:
     with Ensemble(3, syncLimit=1000, initLimit=1000) as ensemble:
         leader = ensemble.leader()
@@ -129,13 +126,11 @@ def test_a_stalled_disk_is_named_before_the_sync_limit(run_zkd: RunZkd) -> None:
         assert run_zkd("status", follower.hosts, "--wait", "30")[0] == 0
 
 
-@pytest.mark.slow("repetitions")
 def test_a_voter_that_hangs_after_it_has_voted_is_named(run_zkd: RunZkd) -> None:
     with Ensemble(2) as ensemble, still(ensemble.servers[2]):
         shown(run_zkd, ensemble.servers[1], "no_leader", "server 2")
 
 
-@pytest.mark.slow("repetitions")
 def test_a_second_server_with_the_same_id_is_named(run_zkd: RunZkd) -> None:
     with Ensemble(3, started=False) as ensemble:
         ensemble.servers[2].close()
@@ -145,7 +140,6 @@ def test_a_second_server_with_the_same_id_is_named(run_zkd: RunZkd) -> None:
         shown(run_zkd, ensemble.servers[2], "duplicate_id", "myid")
 
 
-@pytest.mark.slow("repetitions")
 def test_a_leader_without_clients_is_no_failure(run_zkd: RunZkd) -> None:
     with Ensemble(3, started=False, leaderServes="no") as ensemble:
         console = with_console(ensemble, 3)

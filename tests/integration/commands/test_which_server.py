@@ -53,7 +53,6 @@ def names(server: Server, config: Path) -> Iterator[list[object]]:
         yield ["--profile", profile]
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
@@ -113,7 +112,6 @@ def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
     assert {one: run_zkd(*one.split(), "/none", server.hosts)[0] for one in statuses} == statuses
 
 
-@pytest.mark.slow("ensembles")
 def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
     assert_error(run_zkd("leader", "move", 1, server.hosts)[1], "not_a_member")
     with Ensemble() as ensemble:

@@ -140,7 +140,7 @@ def test_a_refusal_has_the_question_that_explains_it(ann: Api) -> None:
     assert ann.send("GET", "/sessions").json["why"] == {"path": "/", "operation": "get"}
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_access_denied_leads_to_the_identities_and_the_reason(tab: Tab) -> None:
     tab.open("tree", path="/other")
     denial = tab.page.get_by_role("region", name="Znode")
@@ -157,7 +157,7 @@ def test_access_denied_leads_to_the_identities_and_the_reason(tab: Tab) -> None:
     tab.shows("The ACL grants WRITE to pass:root, digest:bob.")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     users = ["CN=app,O=Acme,bob", "sasl:operator,super:", "CN=a\\,b"]
     top = {
@@ -176,7 +176,7 @@ def test_names_read_well_and_idle_paths_are_not_ranked(tab: Tab) -> None:
     tab.page.unroute("**/api/v1/top*")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_name_has_a_whole_line_on_a_phone(tab: Tab) -> None:
     row = {"id": "0x1", "address": "10.0.0.7:50312", "user": "alexandra.montgomery@example.org"}
     page = {"standalone": False, "silent_members": [], "total": 1, "matching": 1, "sessions": [row]}
@@ -194,7 +194,7 @@ def test_a_name_has_a_whole_line_on_a_phone(tab: Tab) -> None:
 # -- undo ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_first_version_returns_without_its_acl(tab: Tab, root: KazooClient) -> None:
     root.create("/team/key", b"first", [ROOT, TEAM, EVE])
     root.set("/team/key", b"typo")
@@ -259,7 +259,7 @@ def acls_of(root: KazooClient, top: str, *names: str) -> list[list[ACL]]:
     return [root.get_acls(top + name)[0] for name in names]
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_new_group_is_added_to_each_acl_that_the_user_may_change(
     tab: Tab, root: KazooClient
 ) -> None:
@@ -350,7 +350,7 @@ def test_a_bad_edit_is_refused(ann: Api) -> None:
     assert [code(edit("add", "a", "r"), one) for one in paths] == ["no_auth", "no_auth", "refused"]
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("scale")
 def test_a_subtree_near_the_limit_is_handed_over_in_several_requests(
     root: KazooClient, ann: Api
 ) -> None:

@@ -25,7 +25,6 @@ from playwright.sync_api import Browser, expect
 from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.integration.console import libraries
 from tests.integration.console.browser import Tab, check_clean, chromium
@@ -116,7 +115,7 @@ def session_of(client: KazooClient) -> str:
     return hex(client.client_id[0])
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> None:
     tab.press(tab.link("Ensemble"))
     expect(tab.page.get_by_role("table", name="Members")).to_contain_text("Standalone")
@@ -128,7 +127,7 @@ def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> Non
     expect(tab.page.get_by_role("cell", name="zkd_log_bytes")).to_be_visible()
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     tab.press(tab.link("Charts"))
     expect(tab.page.locator("canvas")).to_have_count(10)
@@ -138,7 +137,7 @@ def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     expect(tab.page.locator(".legend-time").first).to_have_text(re.compile(r"\d\d:\d\d:\d\d"))
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_members_samples_keep_their_peaks_and_gaps_on_the_common_time_axis(tab: Tab) -> None:
     rows = [(5, False, 4), (41, False, 9), (45, False, 1), (65, False, 2), (95, True, 3)]
     samples = [{"time_ms": ms, "after_gap": gap, "lag_ms": lag} for ms, gap, lag in rows]
@@ -147,7 +146,7 @@ def test_a_members_samples_keep_their_peaks_and_gaps_on_the_common_time_axis(tab
     assert [peak.get("lag_ms") for peak in peaks] == [9, 2, 2, None, None, 3]
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_tree_is_walked_paged_filtered_and_searched(tab: Tab) -> None:
     entries, focus = tab.page.locator(".entries a"), tab.page.locator(":focus")
     tab.press(tab.link("Tree"))
@@ -169,7 +168,7 @@ def test_the_tree_is_walked_paged_filtered_and_searched(tab: Tab) -> None:
     tab.shows("000000  1f 8b 08")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_znode_shows_its_data_stat_acl_quota_and_history(tab: Tab) -> None:
     tab.open("tree", path="/app/config")
     tab.shows('"pool": 16,\n  "id": 9007199254740993')
@@ -217,7 +216,7 @@ def test_binary_data_are_edited_as_hex(tab: Tab, alice: KazooClient) -> None:
     assert alice.get("/binary")[0] == b"\xfe\x01"
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_znode_is_created_and_deleted(tab: Tab, alice: KazooClient) -> None:
     name = "a b+c&d=e#f?%41"
     tab.open("tree", path="/app")
@@ -235,7 +234,7 @@ def test_a_znode_is_created_and_deleted(tab: Tab, alice: KazooClient) -> None:
     assert not alice.exists(f"/app/{name}")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_waiter_for_a_lock_is_found_and_its_session_closed(
     tab: Tab, server: testing.Server, alice: KazooClient
 ) -> None:
@@ -262,7 +261,7 @@ def test_a_waiter_for_a_lock_is_found_and_its_session_closed(
     bob.stop()
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_long_queue_is_cut_and_leads_to_all_waiters(tab: Tab, alice: KazooClient) -> None:
     for _ in range(8):
         alice.create("/queued/lock-", ephemeral=True, sequence=True, makepath=True)
@@ -288,7 +287,7 @@ def test_top_lists_and_slow_requests_name_their_paths(
     expect(row.locator(".longest").first).to_contain_text(re.compile(r"\d m?s"))
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_costliest_client_leads_to_its_requests(tab: Tab, server: testing.Server) -> None:
     client = server.client()
     client.create("/bulky", bytes(500_000))
@@ -303,7 +302,7 @@ def test_the_costliest_client_leads_to_its_requests(tab: Tab, server: testing.Se
     client.stop()
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_an_unfinished_count_marks_all_its_figures(visitor: Tab, port: int) -> None:
     size = {"path": "/app", "znodes": 5002, "bytes": 575_000, "complete": False}
     top = Api(port).get("/top") | {"subtrees": [size]}
@@ -435,8 +434,8 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
     ]
 
 
-@pytest.mark.slow("console")
-@pytest.mark.parametrize("first", [0, slow(1, suite="console")])
+@pytest.mark.suite("console")
+@pytest.mark.parametrize("first", [0, 1])
 def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     tab: Tab, alice: KazooClient, modules: Path, visitor: Tab, first: int
 ) -> None:
@@ -499,7 +498,7 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     check(visitor)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_hidden_tab_asks_nothing(visitor: Tab) -> None:
     """A headless browser hides no tab, so the test sets what the page reads."""
     hide = """(value) => {
@@ -519,7 +518,7 @@ def test_a_hidden_tab_asks_nothing(visitor: Tab) -> None:
         visitor.page.evaluate(hide, False)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
     browser: Browser,
 ) -> None:
@@ -549,7 +548,7 @@ def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
         check_clean(tab)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_libraries_are_those_of_their_packages(modules: Path) -> None:
     files = [path for path in libraries.VENDOR.rglob("*") if path.is_file()]
     found = {str(path.relative_to(libraries.VENDOR)): path.read_bytes() for path in files}

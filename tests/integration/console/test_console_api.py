@@ -154,7 +154,6 @@ def test_a_cookie_signs_in_until_the_sign_out(api: Api) -> None:
     )
 
 
-@pytest.mark.slow("console")
 def test_where_clients_log_in_strangers_get_nothing(strict: Server) -> None:
     api = Api(port_of(strict))
     query = {"path": "/zookeeper", "q": "o", "zxid": "0x0", "version": 0}
@@ -389,7 +388,6 @@ def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
     assert "zkd" in facts[1]["version"]
 
 
-@pytest.mark.slow("console")
 def test_in_an_ensemble(tmp_path: Path) -> None:
     def codes() -> list[str]:
         return [one["code"] for one in leader.get("/overview")["problems"]]

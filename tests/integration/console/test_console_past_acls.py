@@ -63,7 +63,6 @@ def seen(running: Server, path: str, zxid: int, *users: str) -> set[bytes | str]
     return found
 
 
-@pytest.mark.slow("console")
 def test_the_history_says_that_it_begins_with_a_restore(run_zkd: RunZkd, tmp_path: Path) -> None:
     data = tmp_path / "data"
 

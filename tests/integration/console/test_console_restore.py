@@ -341,7 +341,6 @@ def test_an_omitted_value_is_never_restored(
     assert client.get_children("/omit") == []
 
 
-@pytest.mark.slow("console")
 def test_tenants_and_quotas_apply(client: KazooClient, alice: Api) -> None:
     client.create("/limited")
     fill(client, "/limited", 150)

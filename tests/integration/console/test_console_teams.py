@@ -206,7 +206,6 @@ def test_a_deletion_says_why_it_cannot_be_undone(api: dict[str, Api], ops: Kazoo
     assert (znode["quota"], znode["quota_hidden"]) == (None, True)
 
 
-@pytest.mark.slow("console")
 @pytest.mark.parametrize("opened_by", ["reuse", "acl"])
 def test_a_former_child_of_a_closed_znode_is_not_named(opened_by: str) -> None:
     with server(ON | {"slow.request.ms": 0, "flush.interval": "50ms"}, frontends=1) as one:

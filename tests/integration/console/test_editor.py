@@ -13,14 +13,13 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Locator, expect
 
 from tests.harness.admin import ON, port_of
-from tests.harness.variants import slow
 from tests.integration.console.browser import Tab, check_clean, chromium
 from tests.integration.console.old_values import forget_history
 from zkd import testing
 
 pytestmark = [
     pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing"),
-    pytest.mark.slow("console"),
+    pytest.mark.suite("console"),
 ]
 
 SHARDS = {
@@ -112,8 +111,8 @@ def test_one_word_of_an_old_compact_value_is_edited_compared_and_undone(
     ("syntax", "stored", "formatted"),
     [
         ("JSON", '{"id":9007199254740993}\r\n', '{\r\n  "id": 9007199254740993\r\n}\r\n'),
-        slow("XML", "\ufeff<a><id>1</id></a>", "\ufeff<a>\n  <id>1</id>\n</a>", suite="console"),
-        slow("YAML", "a:\r\n     id:  1.10\r\n", "a:\r\n  id: 1.10\r\n", suite="console"),
+        ("XML", "\ufeff<a><id>1</id></a>", "\ufeff<a>\n  <id>1</id>\n</a>"),
+        ("YAML", "a:\r\n     id:  1.10\r\n", "a:\r\n  id: 1.10\r\n"),
     ],
     ids=["JSON", "XML", "YAML"],
 )

@@ -25,7 +25,7 @@ def timed(step: str) -> Iterator[None]:
     print(f"{step}: {time.monotonic() - began:.2f} s")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_million_children_are_paged_filtered_and_searched() -> None:
     with testing.server({**ON, "tickTime": 5000}) as server:
         with wire.Client(server.port, 120) as client:

@@ -93,7 +93,7 @@ def zkd(*arguments: object) -> int:
     return subprocess.run(command, check=False).returncode
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_charts_reach_back_a_day_with_several_times_and_whole_counts(tab: Tab) -> None:
     tab.page.add_init_script(RECORD_LABELS)
     tab.open("charts")
@@ -116,7 +116,7 @@ def test_charts_reach_back_a_day_with_several_times_and_whole_counts(tab: Tab) -
     until(lambda: len(labels(".*:.*")) >= 3)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_samples_outlast_a_restart_which_is_a_gap(server: testing.Server) -> None:
     api = Api(port_of(server))
     saved = until(
@@ -133,7 +133,7 @@ def test_samples_outlast_a_restart_which_is_a_gap(server: testing.Server) -> Non
     assert api.code("GET", "/series", minutes=1441) == "bad_request"
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_tenant_is_shown_against_its_limits(tab: Tab, server: testing.Server) -> None:
     client = server.client()
     client.create("/shop/a/b", b"12345", makepath=True)
@@ -143,7 +143,7 @@ def test_a_tenant_is_shown_against_its_limits(tab: Tab, server: testing.Server) 
         expect(row(tab, "Tenants", "shop")).to_contain_text(text)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_backups_go_from_the_commands_to_a_result(
     tab: Tab, server: testing.Server, tmp_path: Path
 ) -> None:
@@ -182,7 +182,7 @@ def secure_sample(authority: Authority, folder: Path, more: dict[str, object]) -
             process.terminate()
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_certificate_is_offered_first_where_clients_need_one(
     browser: Browser, tmp_path: Path
 ) -> None:
@@ -200,7 +200,7 @@ def test_a_certificate_is_offered_first_where_clients_need_one(
             tab.shows("Standalone")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_secure_sample_explains_its_sign_in(browser: Browser, tmp_path: Path) -> None:
     with (
         secure_sample(Authority(tmp_path), tmp_path, {"role.monitor": OPS}) as port,
@@ -218,7 +218,7 @@ def test_the_secure_sample_explains_its_sign_in(browser: Browser, tmp_path: Path
         expect(tab.page.locator(".user")).to_have_text("ops")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_an_ensemble_from_health_to_an_outage(browser: Browser, tmp_path: Path) -> None:
     """The console runs on a follower, and the server lines have no client ports."""
     with Ensemble(3, **ON, **TENANT, frontends=1) as three:

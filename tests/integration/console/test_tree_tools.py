@@ -66,7 +66,7 @@ def entry(tab: Tab, number: int) -> Locator:
     return tab.page.get_by_role("group", name=f"Entry {number}")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_an_acl_is_edited_without_overwriting_another_change(tab: Tab, alice: KazooClient) -> None:
     alice.create("/shared", acl=[ALICE])
     tab.open("tree", path="/shared", tab="details")
@@ -84,7 +84,7 @@ def test_an_acl_is_edited_without_overwriting_another_change(tab: Tab, alice: Ka
     assert alice.get_acls("/shared")[0] == [ALICE, BOB]
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_lockout_is_announced_and_can_be_repaired(tab: Tab, alice: KazooClient) -> None:
     alice.create("/own", acl=[ALICE])
     tab.open("tree", path="/own", tab="details")
@@ -101,7 +101,7 @@ def test_a_lockout_is_announced_and_can_be_repaired(tab: Tab, alice: KazooClient
     tab.shows("your permissions: create, delete, read, write, admin")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_children_get_the_room_of_an_empty_parent_and_are_sorted(
     tab: Tab, alice: KazooClient
 ) -> None:
@@ -127,7 +127,7 @@ def test_children_get_the_room_of_an_empty_parent_and_are_sorted(
     expect(names.first).to_have_text("100")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_value_is_found_and_shown_as_text(
     tab: Tab, server: testing.Server, alice: KazooClient
 ) -> None:
@@ -142,7 +142,7 @@ def test_a_value_is_found_and_shown_as_text(
     expect(tab.page.locator(".excerpt")).to_contain_text(MARKUP)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_subtree_is_exported_duplicated_and_deleted(tab: Tab, alice: KazooClient) -> None:
     alice.create("/old/app/config", "größe=1".encode(), makepath=True)
     alice.create("/old/app/lock", ephemeral=True)
@@ -195,7 +195,7 @@ def test_enter_creates_a_child(tab: Tab, alice: KazooClient) -> None:
     assert alice.exists("/entered")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 @pytest.mark.parametrize(
     ("name", "text"),
     [("deep", "[" * 100_000 + "]" * 100_000), ("wide", "[" * 60 + "1," * 99_999 + "1" + "]" * 60)],

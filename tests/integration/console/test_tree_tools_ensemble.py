@@ -9,7 +9,7 @@ from tests.harness.waiting import until
 from zkd.testing import ensemble
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_follower_serves_the_tools_after_an_election() -> None:
     with ensemble(3, settings=ON | {"console.write": "true", "frontends": 1}) as three:
         former = three.leader()

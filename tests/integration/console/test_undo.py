@@ -114,7 +114,7 @@ def undo_deletion(tab: Tab, app: str, deleted: str, znodes: int) -> int:
     return clicks
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_deleted_subtree_is_found_and_restored_in_ten_clicks(
     browser: Browser, server: testing.Server, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -130,7 +130,7 @@ def test_a_deleted_subtree_is_found_and_restored_in_ten_clicks(
     assert client.get("/shop/offsets")[0] == b"1000"
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_version_is_restored_only_as_its_plan_showed(
     browser: Browser, server: testing.Server
 ) -> None:
@@ -166,7 +166,7 @@ def test_a_version_is_restored_only_as_its_plan_showed(
     assert read(client, "/flag") == {"/flag": (b"first", PUBLISHED)}
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Server) -> None:
     client = server.client(**DEPLOY)
     client.create("/key", b"first", PUBLISHED)
@@ -184,7 +184,7 @@ def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Ser
     assert read(client, "/key") == {"/key": (b"first", STAFF)}
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_each_member_restores_an_application_that_was_deleted_through_another(
     browser: Browser,
 ) -> None:
@@ -205,7 +205,7 @@ def test_each_member_restores_an_application_that_was_deleted_through_another(
             assert client.create(f"{app}/config/routes/r-", sequence=True).endswith(f"{BATCH + 1}")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_subtree_near_the_limit_is_one_entry_and_is_restored(server: testing.Server) -> None:
     client, worker = server.client(**DEPLOY), server.client(timeout=120)
     tree = build(client, "/large", 49_500)

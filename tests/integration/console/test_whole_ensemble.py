@@ -141,7 +141,7 @@ def check_authors(tab: Tab, port: int) -> None:
     )
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_each_member_shows_every_client_and_every_author(
     scene: Scene, tabs: dict[int, Tab]
 ) -> None:
@@ -150,7 +150,7 @@ def test_each_member_shows_every_client_and_every_author(
         check_authors(tab, scene.apis[sid].port)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tab: Tab) -> None:
     tab.open("sessions")
     expect(cells(tab, "Identity")).to_have_text(["ann", "bob", "cem"])
@@ -163,7 +163,7 @@ def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tab: Tab) ->
     tab.shows("bob", "/config", "/locks/own-2/lock-")
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_session_is_closed_at_any_member(scene: Scene, tab: Tab) -> None:
     servers = scene.ensemble.servers
     leader = scene.ensemble.leader()
@@ -194,7 +194,7 @@ def test_a_session_is_closed_at_any_member(scene: Scene, tab: Tab) -> None:
         ))  # fmt: skip
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_local_session_leads_to_the_console_of_its_member(scene: Scene, tab: Tab) -> None:
     with wire.Client(scene.ensemble.servers[2].port, timeout_ms=30_000) as client:
         tab.open("sessions", id=hex(client.session.session))
@@ -210,7 +210,7 @@ def test_a_local_session_leads_to_the_console_of_its_member(scene: Scene, tab: T
         client.ask(wire.PING)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) -> None:
     tab = tabs[2]
     tab.open("top")
@@ -224,7 +224,7 @@ def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) 
     tab.shows(*(f"Server {sid}: started on port" for sid in USERS))
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_charts_show_the_disk_and_the_lag_of_each_member(scene: Scene, tab: Tab) -> None:
     def legend(title: str) -> Any:
         plot = tab.page.get_by_role("img", name=f"{title}. The")
@@ -283,7 +283,7 @@ def test_the_commands_show_all_members(scene: Scene, zkd: Callable[..., tuple[st
     shows(r"^{session} +{sid} +{user} *$", "sql", select)
 
 
-@pytest.mark.slow("console")
+@pytest.mark.suite("console")
 def test_a_removed_member_leaves_its_authors(
     scene: Scene, tabs: dict[int, Tab], zkd: Callable[..., tuple[str, str]]
 ) -> None:

@@ -1,7 +1,7 @@
 """What tests of ensembles share: cases by kinds of members, equal trees, how a member came back.
 
 A case is a string of kinds ("AAZ": Apache ZooKeeper as 1 and 2, zkd as 3). Cases without zkd show
-that a test asks what Apache ZooKeeper itself does; they are slow, since they say nothing of zkd.
+that a test asks what Apache ZooKeeper itself does.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import pytest
 from click.testing import CliRunner, Result
 
-from tests.harness import wire
+from tests.harness import apache, wire
 from tests.harness.async_ensemble import SERVES_WITHIN_S, AsyncEnsemble
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.trees import Tree, differences, tree_of
@@ -30,16 +30,13 @@ _OF_ZKD = re.compile(r"member\.synchronising by=(DIFF|TRUNC|SNAP)\b")
 _WAYS = {"Getting a diff": DIFF, "Truncating log": TRUNC, "Getting a snapshot": SNAP}
 
 
-def cases(*kinds: str, slow: Iterable[str] = ()) -> pytest.MarkDecorator:
-    """Parametrise a test by `kinds`; all-Apache cases and those of `slow` are marked slow."""
-    parameters = []
-    for case in kinds:
-        marks = []
-        if APACHE in case.upper():
-            marks.append(pytest.mark.apache)
-        if ZKD not in case.upper() or case in slow:
-            marks.append(pytest.mark.slow("ensembles"))
-        parameters.append(pytest.param(case, marks=marks, id=case))
+def cases(*kinds: str) -> pytest.MarkDecorator:
+    """Parametrize a test by `kinds`. Cases without zkd run only with BESIDE_APACHE=1."""
+    parameters = [
+        pytest.param(case, marks=[pytest.mark.apache] * (APACHE in case.upper()), id=case)
+        for case in kinds
+        if ZKD in case.upper() or apache.IS_CONTROL_WANTED
+    ]
     return pytest.mark.parametrize("kinds", parameters)
 
 

@@ -38,7 +38,6 @@ from zkd.server.admin.author_collector import distant
 from zkd.storage.txnlog.log import MAX_ZXID
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 

@@ -15,8 +15,6 @@ from tests.harness.preloads import DAY_S, Clocks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
-
 HOUR_MS = 3_600_000
 SESSION_MS = 60_000
 """Of clients that send nothing while the test does something else."""
@@ -29,6 +27,7 @@ def mtime_ms(client: wire.Client, path: str) -> int:
     return int(struct.unpack_from(">qqqq", body)[3])
 
 
+@pytest.mark.alone
 @cases("ZZZ")
 async def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
     tmp_path: Path, kinds: str

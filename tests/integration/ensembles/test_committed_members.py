@@ -5,15 +5,11 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.network import Network
 from tests.harness.servers import ROOT, Server, free_port
 from tests.harness.trees import CONFIG
-
-pytestmark = pytest.mark.slow("ensembles")
 
 SETTINGS = QUICK | {"reconfigEnabled": "true", "standaloneEnabled": "false", "skipACL": "yes"}
 RELEASE = "b080f3f"

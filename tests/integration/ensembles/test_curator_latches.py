@@ -1,8 +1,8 @@
 """Curator's LeaderLatch while the member of its leader is cut off or frozen.
 
 Each latch has a holder on that member and a rival on another member. The holders know no other
-server, so each latch changes hands. The holder must resign before the rival leads. Apache ZooKeeper
-plays the same scenes; `pytest -rP` shows the figures of both servers.
+server, so each latch changes hands. The holder must resign before the rival leads. With
+BESIDE_APACHE=1, Apache ZooKeeper plays the same scenes; `pytest -rP` shows the figures.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles"), pytest.mark.apache]
+pytestmark = [pytest.mark.alone, pytest.mark.apache]
 
 FOLLOWER, RIVALS, LEADER = 1, 2, 3
 DEFAULT_TICKS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5"}
@@ -172,5 +172,6 @@ def test_a_latch_never_has_two_leaders(name: str, tmp_path: Path) -> None:
     apache.JARS.directory()  # a namespace has no route to Maven Central
     of_zkd = play(SCENES[name], "ZZZ", tmp_path)
     print(figures("zkd", of_zkd))
-    print(figures("Apache ZooKeeper", play(SCENES[name], "AAA", tmp_path)))
+    if apache.IS_CONTROL_WANTED:
+        print(figures("Apache ZooKeeper", play(SCENES[name], "AAA", tmp_path)))
     assert not [one for one in of_zkd if one.margin_s < 0]

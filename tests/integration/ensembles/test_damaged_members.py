@@ -6,7 +6,6 @@ import re
 from contextlib import closing
 
 import apsw
-import pytest
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble, seen, wipe
@@ -50,7 +49,6 @@ def replace(ensemble, sid):
     return seen(server.port)["/balance"].data
 
 
-@pytest.mark.slow("ensembles")
 def test_an_intact_leader_sends_its_pages_once() -> None:
     with Ensemble(3) as ensemble:
         create(ensemble, "/balance")
@@ -76,7 +74,6 @@ def test_a_leader_with_a_damaged_tree_hands_over() -> None:
         assert "tree.damaged" in ensemble.servers[leader].log.read_text()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_learner_gets_a_snapshot_instead_of_a_damaged_transaction() -> None:
     with Ensemble(1, 1, standaloneEnabled="false") as ensemble:
         leader, observer = ensemble.servers.values()
@@ -92,7 +89,6 @@ def test_a_learner_gets_a_snapshot_instead_of_a_damaged_transaction() -> None:
         assert "history.not_sent" in leader.log.read_text()
 
 
-@pytest.mark.slow("ensembles")
 def test_an_observer_passes_over_a_relay_with_a_damaged_tree() -> None:
     with Ensemble(1, 2, standaloneEnabled="false", **{"region.east": "2,3"}) as ensemble:
         ensemble.servers[3].stop()

@@ -107,8 +107,7 @@ async def healed(members: AsyncEnsemble, sid: int, before: dict[int, int]) -> No
         assert "snapshot.installed" not in members.log_from(other, end)
 
 
-@pytest.mark.slow("ensembles")
-@cases("ZZZ", "ZAA", slow=["ZAA"])
+@cases("ZZZ", "ZAA")
 async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str) -> None:
     async with AsyncEnsemble(kinds) as members:
         await members.start_led_by(3)
@@ -130,7 +129,6 @@ async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str)
         assert "are equal" in output
 
 
-@pytest.mark.slow("ensembles")
 @cases("ZZZ")
 async def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> None:
     """Its followers agree with each other: they take nothing of its tree."""

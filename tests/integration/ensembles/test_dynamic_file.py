@@ -10,8 +10,7 @@ from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAAa", "ZAZz", "ZZZz", slow=["ZAZz"])
+@cases("AAAa", "ZAZz", "ZZZz")
 async def test_every_member_shows_the_file_and_its_version(kinds: str) -> None:
     async with Dynamic(kinds.upper(), observers=[4]) as members:
         await members.start_led_by(3)
@@ -30,8 +29,7 @@ async def test_every_member_shows_the_file_and_its_version(kinds: str) -> None:
             assert members.shown(sid) == (wanted, VERSION), sid
 
 
-@pytest.mark.slow("ensembles")
-@cases("ZZZ", "ZAZ", slow=["ZAZ"])
+@cases("ZZZ", "ZAZ")
 async def test_the_first_leader_gives_the_configuration_its_version(kinds: str) -> None:
     """With reconfigEnabled, and a file that names none. Later leaders leave it as it is."""
     async with Dynamic(kinds) as members:
@@ -65,7 +63,6 @@ async def test_a_single_server_leads_an_ensemble_of_one(kinds: str) -> None:
             await members.stop(1)
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("version", [VERSION + 1])
 async def test_the_next_file_is_read_at_the_next_start(version: int) -> None:
     """With one more server in it, which joins."""

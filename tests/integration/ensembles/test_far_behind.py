@@ -11,7 +11,6 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import holder, still
 from tests.harness.servers import Server
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 
 SMALL = {"memory.budget": "256MB", "tickTime": 2000, "history.retain": "off"}
@@ -32,7 +31,7 @@ def assert_has(client, numbers):
         assert value(number) in client.ask(wire.GET_DATA, wire.watched(f"/{number}")).data
 
 
-@pytest.mark.parametrize("is_needed_for_the_quorum", [slow(False, suite="ensembles"), True])
+@pytest.mark.parametrize("is_needed_for_the_quorum", [False, True])
 def test_a_follower_serves_after_a_long_diff(is_needed_for_the_quorum):
     with Ensemble(3, **SMALL) as ensemble:
         leader = ensemble.leader()
@@ -53,7 +52,6 @@ def test_a_follower_serves_after_a_long_diff(is_needed_for_the_quorum):
         assert "member.diverged" not in server.log.read_text()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_frontend_without_a_role_does_not_keep_a_diff_in_the_wal():
     with Ensemble(3, **SMALL) as ensemble:
         leader = ensemble.servers[ensemble.leader()]

@@ -14,7 +14,6 @@ from tests.harness import wire
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
 from tests.harness.servers import write_config
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.ops.archive.store import FolderStore
@@ -68,7 +67,7 @@ def witnessed_write(sid, witness):
     until(lambda: mark_of(witness, sid) >= zxid)
 
 
-@pytest.mark.parametrize("kinds", [3, slow("ZAZ", suite="ensembles")])
+@pytest.mark.parametrize("kinds", [3, "ZAZ"])
 def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
     with Ensemble(kinds) as ensemble:
         one, two, three = ensemble.servers.values()
@@ -97,7 +96,6 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
         ensemble.all_serve()
 
 
-@pytest.mark.slow("ensembles")
 def test_an_observer_is_the_only_witness_of_old_disks(tmp_path):
     with Ensemble(3, 1) as ensemble:
         one, two, three, observer = ensemble.servers.values()
@@ -118,7 +116,6 @@ def test_an_observer_is_the_only_witness_of_old_disks(tmp_path):
             two.stop()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_voter_whose_loss_was_accepted_votes():
     with Ensemble(3) as ensemble:
         _, two, three = ensemble.servers.values()
@@ -141,7 +138,6 @@ def test_a_voter_whose_loss_was_accepted_votes():
         assert "/witnessed" in seen(two.port)
 
 
-@pytest.mark.slow("ensembles")
 def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
     with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
         one, two, three = ensemble.servers.values()
@@ -175,7 +171,6 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
         assert three.log.read_text().count("member.other_ensemble sid=1") == 1
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("named", [True, False], ids=["with an ID", "of an earlier release"])
 def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(named):
     with Ensemble(3) as ensemble, Ensemble(1, standaloneEnabled="false") as other:
@@ -200,7 +195,6 @@ def test_a_foreign_volume_of_a_higher_epoch_survives_no_restart_of_the_leader(na
             assert {"/own", "/foreign"} & set(seen(ensemble.servers[sid].port)) == {"/own"}
 
 
-@pytest.mark.slow("ensembles")
 def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
     with Ensemble(3) as ensemble:
         one = ensemble.servers[1]
@@ -220,7 +214,6 @@ def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
         assert metric(one.port, "zkd_rescued_trees") == 0
 
 
-@pytest.mark.slow("ensembles")
 def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
     with Ensemble(3) as ensemble:
         one, two, three = ensemble.servers.values()
@@ -250,7 +243,6 @@ def test_after_a_recovery_zxids_continue_and_old_members_stay_out():
         until(lambda: "member.other_ensemble sid=2" in one.log.read_text())
 
 
-@pytest.mark.slow("ensembles")
 def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
     with Ensemble(3) as ensemble:
         one = ensemble.servers[1]
@@ -280,7 +272,6 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
         assert not any("sid=9" in server.log.read_text() for server in ensemble.servers.values())
 
 
-@pytest.mark.slow("ensembles")
 def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
     with Ensemble(3) as old, Ensemble(0, ready=False) as new:
         create(old.servers[1], "/app")
@@ -301,7 +292,6 @@ def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
         assert len(ids(new)) == 1
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_that_starts_standalone_keeps_its_latest_history():
     with Ensemble(2) as ensemble, closing(Server()) as alone:
         one = ensemble.servers[1]
@@ -317,7 +307,6 @@ def test_a_member_that_starts_standalone_keeps_its_latest_history():
         assert found[before.name].restorable()[-1].last > zxid
 
 
-@pytest.mark.slow("ensembles")
 def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
     with Server() as alone, Ensemble(0, ready=False) as grown:
         create(alone, "/app")

@@ -180,7 +180,6 @@ def pause_s(members: Tapped, kind: int, fault: str) -> float:
         members.all_serve()
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.alone
 @pytest.mark.parametrize("fault", ["reset", "leader vanishes", "follower vanishes"])
 @pytest.mark.parametrize("voters", [3, 5])
@@ -191,7 +190,6 @@ def test_writes_resume_after_a_fault_in_any_phase(voters: int, fault: str) -> No
     assert max(pauses.values()) < BOUND_S, pauses
 
 
-@pytest.mark.slow("ensembles")
 def test_a_successor_whose_quorum_port_is_blocked_costs_no_role() -> None:
     with tapped(3) as members:
         leader = members.leader()

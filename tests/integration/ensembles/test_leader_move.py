@@ -28,7 +28,6 @@ async def stop_leader(members: AsyncEnsemble, load: EnsembleLoad, sid: int) -> b
     return took_over
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.alone
 @cases("ZZZ")
 async def test_the_leader_moves_within_a_second_for_writers_and_nothing_is_lost(kinds: str) -> None:
@@ -62,7 +61,7 @@ async def test_the_leader_moves_within_a_second_for_writers_and_nothing_is_lost(
             await same_trees(members)
 
 
-@cases("ZZA", slow=["ZZA"])
+@cases("ZZA")
 async def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) -> None:
     async with AsyncEnsemble(kinds) as members:
         await members.start_led_by(2)
@@ -81,7 +80,6 @@ async def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) ->
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
 def test_the_leadership_returns_to_the_server_that_the_operator_prefers() -> None:
     preferred = {"leader.preferred": "2,1", "leader.preferred.after": "1s"}
     with Ensemble(**preferred) as members:

@@ -18,8 +18,6 @@ from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, quickest, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
-
 FAR_MS = 40.0
 
 
@@ -35,6 +33,7 @@ async def epoch(members: AsyncEnsemble, sid: int) -> int:
     return await members.zxid(sid) >> 32
 
 
+@pytest.mark.alone
 @cases("ZZZ")
 async def test_each_leader_has_an_epoch_of_its_own_and_a_planned_stop_costs_less_than_a_second(
     kinds: str,
@@ -72,7 +71,8 @@ async def test_each_leader_has_an_epoch_of_its_own_and_a_planned_stop_costs_less
             assert await epoch(members, 1) > epochs[-1]
 
 
-@cases("ZZZ", slow=("ZZZ",))
+@pytest.mark.alone
+@cases("ZZZ")
 async def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
     """Killed, stopped, standing still: what it votes for when it is back moves no leader. Nor does
     a leader that stands still for a moment lose its place."""
@@ -144,6 +144,7 @@ async def test_an_observer_has_a_log_and_comes_back_by_diff(kinds: str) -> None:
             await same_trees(members)
 
 
+@pytest.mark.alone
 @cases("ZZZz")
 async def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> None:
     """80 ms to the voters and back: that is what a write takes there, and a read nothing."""
@@ -206,7 +207,7 @@ def see_syncs(members: AsyncEnsemble) -> None:
                     assert (err, reply[4 : 4 + len(data)]) == (0, data)
 
 
-@cases("ZZZz", "AAZa", "ZAZz", slow=["ZAZz"])
+@cases("ZZZz", "AAZa", "ZAZz")
 async def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
     """With Apache's learners too: their answers to PING are what a leader waits for."""
     async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:

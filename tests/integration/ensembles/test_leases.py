@@ -23,7 +23,6 @@ from tests.harness.words import metric, mode
 from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 
-slow = pytest.mark.slow("ensembles")
 SESSION_MS = 2000
 LOCK = wire.create("/lock", b"", wire.OPEN, 1)
 
@@ -60,7 +59,7 @@ def take_the_lock(port: int) -> None:
 
 @pytest.mark.parametrize(
     ("sid", "masters"),
-    [(4, False), pytest.param(4, True, marks=slow), pytest.param(1, False, marks=slow)],
+    [(4, False), (4, True), (1, False)],
     ids=["observer", "behind a master", "follower"],
 )
 def test_a_learner_that_is_cut_off_closes_a_client_before_its_lock_is_free(
@@ -76,7 +75,6 @@ def test_a_learner_that_is_cut_off_closes_a_client_before_its_lock_is_free(
         assert metric(ensemble.servers[sid].port, "zkd_connections_unconfirmed_total") == 1
 
 
-@slow
 @pytest.mark.parametrize("sid", [3, 4], ids=["its own client", "its observer's"])
 def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
     with wired(1, (1, 2, 3), syncLimit=100, **{"heartbeat.timeout": 0}) as (ensemble, lines):
@@ -91,7 +89,6 @@ def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
             wire.Client(port, 1.0, session=had.session, password=had.password)
 
 
-@slow
 @cases("ZAA", "AAZ", "AAAZ", "AAAZ behind a master", "AAZZ behind a master")
 def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
     """The last member of zkd keeps its client for two timeouts, and is cut off then."""
@@ -126,7 +123,6 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
         asyncio.run(work(net))
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_without_a_leader_does_not_restart_the_timer_of_a_lock_holder() -> None:
     """It may freeze after any reply, and the client then waits for 2/3 of its timeout."""
     with wired(far=(1,), syncLimit=100, **{"election.wait": "25s"}) as (ensemble, lines):
@@ -144,7 +140,6 @@ def test_a_member_without_a_leader_does_not_restart_the_timer_of_a_lock_holder()
             assert asked - cut < 4 / 3 + 0.1
 
 
-@slow
 def test_a_client_is_closed_in_time_while_the_peer_process_hangs() -> None:
     with wired(syncLimit=100) as (ensemble, _):
         holder = Holder(ensemble.servers[1].port)
@@ -153,7 +148,6 @@ def test_a_client_is_closed_in_time_while_the_peer_process_hangs() -> None:
             assert holder.closed.is_set()
 
 
-@slow
 @pytest.mark.parametrize("direction", ["to the observer", "from the observer", "from a master"])
 def test_a_session_lives_behind_a_saturated_line(direction: str) -> None:
     """Each write takes longer than syncLimit and than the session's timeout to pass."""
@@ -188,7 +182,6 @@ def test_a_session_lives_behind_a_saturated_line(direction: str) -> None:
         until(lambda: ask_all(port_of(observer), "/readyz").status == 200)
 
 
-@slow
 def test_a_connect_request_that_was_given_up_does_not_take_the_session() -> None:
     with wired() as (ensemble, _):
         first, second = ensemble.servers[1], ensemble.servers[2]
@@ -207,7 +200,6 @@ def test_a_connect_request_that_was_given_up_does_not_take_the_session() -> None
                 )
 
 
-@pytest.mark.slow("ensembles")
 def test_members_count_all_sessions_and_keep_local_ones_over_an_election() -> None:
     settings = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with wired(**settings, **{"election.wait": 0}) as (ensemble, _):
@@ -229,7 +221,6 @@ def test_members_count_all_sessions_and_keep_local_ones_over_an_election() -> No
             assert client.session.session == had.session
 
 
-@slow
 def test_only_a_local_session_that_owns_a_lock_needs_the_leader() -> None:
     settings = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with wired(1, (4,), syncLimit=100, **settings) as (ensemble, lines):

@@ -19,7 +19,6 @@ class Strangers(AsyncEnsemble):
         return {}
 
 
-@pytest.mark.slow("ensembles")
 def test_servers_that_know_nothing_of_each_other_are_found_out() -> None:
     async def work() -> None:
         async with Strangers("ZZ") as servers:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.harness.ensemble import APACHE
 from tests.harness.waiting import quickest
 from tests.integration.ensembles.scenes import cases
@@ -11,7 +9,6 @@ from tests.performance.bench import servers
 from tests.performance.bench.generator import Timing, build, parse_case, run
 
 
-@pytest.mark.slow("ensembles")
 @cases("AAA", "ZZZ")
 def test_zkbench_counts_right_answers_of_an_ensemble(kinds: str) -> None:
     build()
@@ -30,7 +27,6 @@ def test_zkbench_counts_right_answers_of_an_ensemble(kinds: str) -> None:
             assert any(right_answers(case) for _ in range(3)), case
 
 
-@pytest.mark.slow("ensembles")
 @cases("ZZZ")
 def test_more_clients_share_a_commit(kinds: str) -> None:
     """What is proposed meanwhile needs no round of its own: a write more costs next to nothing."""

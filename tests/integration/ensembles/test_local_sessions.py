@@ -61,7 +61,6 @@ def see(members: AsyncEnsemble, sid: int, upgrading: bool) -> None:
     assert session_at(members, other, session) == 0
 
 
-@pytest.mark.slow("ensembles")
 @cases("AAA", "ZZZ")
 @pytest.mark.parametrize("upgrading", [False, True])
 async def test_a_local_session_is_of_one_server_until_it_owns_an_ephemeral(

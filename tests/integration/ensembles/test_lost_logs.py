@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import time
 
-import pytest
-
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.waiting import until
 from zkd import cli
@@ -27,7 +25,6 @@ def written_to(ensemble: Ensemble) -> set[str]:
     return written
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_without_its_log_takes_the_data_of_the_leader() -> None:
     with Ensemble(3) as ensemble:
         written = written_to(ensemble)
@@ -38,7 +35,6 @@ def test_a_member_without_its_log_takes_the_data_of_the_leader() -> None:
         assert "member.must_synchronise" in ensemble.servers[sid].log.read_text()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_that_cannot_replay_its_log_takes_the_data_of_the_leader() -> None:
     with Ensemble(3, **{"flush.interval": "1h"}) as ensemble:
         sid = ensemble.leader() % 3 + 1
@@ -54,7 +50,6 @@ def test_a_member_that_cannot_replay_its_log_takes_the_data_of_the_leader() -> N
         assert "process.died" not in log
 
 
-@pytest.mark.slow("ensembles")
 def test_members_that_all_lost_their_logs_wait_for_the_operator() -> None:
     with Ensemble(3) as ensemble:
         written = written_to(ensemble)

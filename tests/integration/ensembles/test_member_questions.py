@@ -19,7 +19,6 @@ from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.processes import folder_of_server
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.harness.ensemble import Ensemble, Writer, member
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -30,7 +28,6 @@ def restart_others(ensemble: Ensemble, new: int | None = None) -> None:
             restart(ensemble, sid)
 
 
-@pytest.mark.slow("ensembles")
 def test_servers_are_added_and_removed_one_at_a_time_while_clients_write() -> None:
     """From three voters to five and back to three: never two leaders, and no write is lost."""
     with Ensemble(3) as ensemble:
@@ -58,7 +55,6 @@ def test_servers_are_added_and_removed_one_at_a_time_while_clients_write() -> No
         ensemble.alike(written)
 
 
-@pytest.mark.slow("ensembles")
 def test_two_new_servers_and_one_restarted_member_elect_no_second_leader() -> None:
     """An operator edits all files, restarts one member, and starts two empty servers with it."""
     with Ensemble(3) as ensemble:

@@ -18,7 +18,6 @@ from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.waiting import until
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 

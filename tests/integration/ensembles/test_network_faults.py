@@ -17,8 +17,6 @@ from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, quickest, same_trees
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
-
 MIXED = ("AAZ", "ZZA")
 KINDS = ("AAA", *MIXED, "ZZZ")
 SETTLED_MS = 30_000
@@ -42,7 +40,8 @@ async def end(load: EnsembleLoad, members: AsyncEnsemble) -> None:
     await same_trees(members)
 
 
-@cases(*KINDS, slow=MIXED)
+@pytest.mark.alone
+@cases(*KINDS)
 def test_clients_write_again_within_a_second_of_the_leaders_death(
     network: Network, kinds: str
 ) -> None:
@@ -72,7 +71,8 @@ def test_clients_write_again_within_a_second_of_the_leaders_death(
     run(network, kinds, work)
 
 
-@cases(*KINDS, slow=MIXED)
+@pytest.mark.alone
+@cases(*KINDS)
 def test_clients_write_again_when_the_leader_is_cut_off(network: Network, kinds: str) -> None:
     """Nobody is told: the others notice by what they do not hear. Twice syncLimit is the worst."""
 
@@ -99,7 +99,7 @@ def test_clients_write_again_when_the_leader_is_cut_off(network: Network, kinds:
     run(network, kinds, work)
 
 
-@cases(*KINDS, slow=MIXED)
+@cases(*KINDS)
 @pytest.mark.parametrize("alone", [1, 3], ids=["follower", "leader"])
 def test_a_minority_serves_no_write_and_catches_up_when_healed(
     network: Network, kinds: str, alone: int
@@ -130,7 +130,7 @@ def test_a_minority_serves_no_write_and_catches_up_when_healed(
     run(network, kinds, work)
 
 
-@cases(*KINDS, slow=KINDS)
+@cases(*KINDS)
 @pytest.mark.parametrize("fault", ["deafen", "mute"])
 def test_a_leader_that_is_heard_or_hears_one_way_only_is_replaced(
     network: Network, kinds: str, fault: str
@@ -154,7 +154,8 @@ def test_a_leader_that_is_heard_or_hears_one_way_only_is_replaced(
     run(network, kinds, work)
 
 
-@cases(*KINDS, slow=MIXED)
+@pytest.mark.alone
+@cases(*KINDS)
 def test_a_far_follower_slows_nobody_else_and_stays_in_step(network: Network, kinds: str) -> None:
     far_ms = 40.0
 

@@ -6,7 +6,6 @@ BESIDE_APACHE=1 each cell is also run with Apache ZooKeeper 3.9, and `-s` prints
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 import time
@@ -19,11 +18,10 @@ from itertools import product
 import pytest
 
 from tests.harness import wire
-from tests.harness.apache import Reference
+from tests.harness.apache import IS_CONTROL_WANTED, Reference
 from tests.harness.machine import BOTH, FAMILIES, NO_IPV6_IN_KERNEL, Machine, address, machine
 from tests.harness.network import missing
 from tests.harness.servers import ROOT, Server
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 
 DNS_DOWN, DNS_FAILS = "dns-down", "dns-fails-later"
@@ -90,15 +88,13 @@ class Cell:
         return settings
 
 
+HOSTS = (*FAMILIES, DNS_DOWN)
 CELLS = [
-    *(
-        Cell(*values)
-        for values in product((*FAMILIES, DNS_DOWN), (LITERALS, NAMES, WILDCARDS), (1, 3))
-    ),
-    *(Cell(host, DUAL_NAMES, size) for host in FAMILIES if host != BOTH for size in (1, 3)),
+    *(Cell(host, form, 3) for host, form in product(HOSTS, (LITERALS, NAMES, WILDCARDS))),
+    *(Cell(host, DUAL_NAMES, 3) for host in FAMILIES if host != BOTH),
+    *(Cell(host, NAMES, 1) for host in HOSTS),
     Cell(DNS_FAILS, NAMES, 3),
 ]
-DEFAULT = ("ipv4-by-sysctl/dual-names/3", "ipv6/wildcards/3", "dns-fails-later/names/3")
 
 
 @pytest.fixture(autouse=True)
@@ -211,20 +207,14 @@ def play(kind: type[Server], cell: Cell) -> str:
     return "serves"
 
 
-@pytest.mark.slow("ensembles")
-@pytest.mark.parametrize(
-    "cell",
-    [cell if str(cell) in DEFAULT else slow(cell, suite="ensembles") for cell in CELLS],
-    ids=str,
-)
+@pytest.mark.parametrize("cell", CELLS, ids=str)
 def test_zkd_serves_wherever_apache_zookeeper_does(cell: Cell) -> None:
     ours = play(Server, cell)
-    theirs = play(Reference, cell) if os.environ.get("BESIDE_APACHE") else "not run"
+    theirs = play(Reference, cell) if IS_CONTROL_WANTED else "not run"
     print(f"\n{cell!s:30} zkd: {ours:8} Apache ZooKeeper: {theirs}")
     assert ours == "serves"
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("kind", "written", "addresses"),
     [

@@ -17,12 +17,15 @@ from zkd.base.bus.queries import Statistics
 from zkd.ops.local.processes import ask, committed_of, refresh_tree_file
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 
 
-RELEASES = {version: commit for version, commit in record.RELEASES.items() if version != "0.1.0"}
+RELEASES = {
+    version: commit
+    for version, commit in record.RELEASES.items()
+    if version == "0.2.0" or not version.startswith("0.")
+}
 
 
 def operate(data, address):

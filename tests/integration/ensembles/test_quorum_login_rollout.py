@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.waiting import until
 from zkd.base.sasl import users
@@ -13,7 +11,6 @@ from zkd.base.sasl import users
 ROUNDS = ("enableSasl", "learnerRequireSasl", "serverRequireSasl")
 
 
-@pytest.mark.slow("ensembles")
 def test_an_ensemble_changes_over_without_a_pause(tmp_path: Path) -> None:
     """Three times every server is started again, one after the other, while clients write."""
     users_file = tmp_path / "users.yaml"

@@ -160,7 +160,6 @@ def see_reads_alone(members: AsyncEnsemble, owner: wire.Connected) -> wire.Clien
 
 
 @cases("AAA", "ZZZ")
-@pytest.mark.slow("ensembles")
 def test_a_minority_serves_reads_to_those_who_ask(network: Network, kinds: str) -> None:
     async def work(members: AsyncEnsemble) -> None:
         owner = client(members, LONE, timeout_ms=60_000)
@@ -214,7 +213,6 @@ async def only_reads_then_elsewhere_writes(
 
 
 @cases("AAA", "ZZZ")
-@pytest.mark.slow("ensembles")
 def test_kazoo_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
     async def work(members: AsyncEnsemble) -> None:
         # It asks the first one whether that writes, and then goes to the second with a new session.
@@ -287,7 +285,6 @@ class ZkCli:
             self._reader.join()
 
 
-@pytest.mark.slow("ensembles")
 @cases("AAA", "ZZZ")
 def test_zkcli_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
     """It looks for a server that writes at ever longer intervals."""

@@ -24,7 +24,6 @@ from tests.harness.certificates import Authority
 from tests.harness.ensemble import Ensemble, Writer, lines
 from tests.harness.servers import free_port
 from tests.harness.trees import CONFIG
-from tests.harness.variants import slow
 from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import four_letters, mode
 from tests.integration.ensembles.changing import SUPER, Changing, Growing
@@ -79,7 +78,6 @@ def test_servers_join_change_their_role_and_leave() -> None:
         assert members(client) == dict.fromkeys((1, 2, 3), "participant")
 
 
-@pytest.mark.slow("ensembles")
 def test_the_leader_leaves_and_another_leads() -> None:
     with Changing() as ensemble, writing(ensemble):
         client = ensemble.client(auth_data=SUPER)
@@ -92,7 +90,6 @@ def test_the_leader_leaves_and_another_leads() -> None:
         assert leader not in members(client)
 
 
-@pytest.mark.slow("ensembles")
 def test_from_one_server_to_three_and_back() -> None:
     with Changing(1, standaloneEnabled="false") as ensemble, writing(ensemble):
         client = ensemble.client(auth_data=SUPER)
@@ -113,7 +110,6 @@ def test_from_one_server_to_three_and_back() -> None:
         assert set(members(ensemble.client(1))) == {1}
 
 
-@pytest.mark.slow("ensembles")
 def test_all_members_begin_again_with_the_last_configuration() -> None:
     with Changing() as ensemble:
         client = ensemble.client(auth_data=SUPER)
@@ -127,7 +123,6 @@ def test_all_members_begin_again_with_the_last_configuration() -> None:
         assert set(members(ensemble.client(2))) == {2, 3, 4}
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.apache
 def test_apaches_shell_changes_the_members() -> None:
     with Changing() as ensemble:
@@ -172,7 +167,6 @@ def test_a_server_gets_other_ports_and_keeps_its_processes_and_clients() -> None
         until(lambda: answers(new))
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("keys", [{}, {"region.east": "1,2,3"}], ids=["plain", "in a region"])
 def test_all_members_get_other_ports_between_servers_and_elect_there(keys: dict[str, str]) -> None:
     with Changing(**keys) as ensemble, writing(ensemble):
@@ -191,7 +185,6 @@ def test_all_members_get_other_ports_between_servers_and_elect_there(keys: dict[
         ensemble.all_serve()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_that_has_missed_a_reconfig_forms_a_majority_with_a_new_member() -> None:
     with Changing() as ensemble:
         ensemble.servers[3].stop()
@@ -207,7 +200,6 @@ def test_a_member_that_has_missed_a_reconfig_forms_a_majority_with_a_new_member(
         assert set(members(ensemble.client(3))) == {3, 4, 5}
 
 
-@pytest.mark.slow("ensembles")
 def test_a_running_member_gets_its_first_tls_port(tmp_path: Path) -> None:
     ca, secure = Authority(tmp_path), free_port()
     keys = {"ssl.keyStore.location": ca.issue("server"), "ssl.trustStore.location": ca.trusted}
@@ -244,7 +236,6 @@ def answers(port: int) -> bool:
     return False
 
 
-@pytest.mark.slow("ensembles")
 def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
     with Changing() as ensemble:
         client = ensemble.client(auth_data=SUPER)
@@ -271,7 +262,7 @@ def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
         assert client.get(CONFIG)[0] == before
 
 
-@cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA", "AZAZ"])
+@cases("ZAZA", "AZAZ", "AAAA")
 async def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
     """Typed at a follower of either kind, under a leader of either kind."""
     async with Growing(kinds) as members:
@@ -302,8 +293,7 @@ async def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
             assert found == set(members.lines()), sid
 
 
-@pytest.mark.slow("ensembles")
-@cases("ZAZA", "ZZAZ", "AZZZ", "AAAA", slow=["ZZAZ", "AZZZ"])
+@cases("ZAZA", "ZZAZ", "AZZZ", "AAAA")
 async def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
     """Under a leader of either kind a server joins, and the leader leaves."""
     async with Growing(kinds) as members:
@@ -329,8 +319,7 @@ async def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> Non
             assert shown(sid) == {members.line(other) for other in rest}, sid
 
 
-@pytest.mark.slow("ensembles")
-@pytest.mark.parametrize("size", [3, slow(5, suite="ensembles")])
+@pytest.mark.parametrize("size", [3, 5])
 async def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""
     async with Growing("Z" * size) as members:

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 import dataclasses
 
-import pytest
-
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish
 from tests.integration.ensembles.load import SHAPE, clients
@@ -33,8 +31,7 @@ STAYING = dataclasses.replace(SHAPE, timeout_ms=30_000)
 """Clients whose sessions live on while nobody may connect: the end of one is a transaction."""
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "ZAZ", "ZZZ"))
+@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ")
 async def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=LONG) as members:
         await members.start_led_by(3)
@@ -51,8 +48,7 @@ async def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "AAZ", "ZAZ"))
+@cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ")
 async def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=SHORT) as members:
         await members.start_led_by(3)
@@ -76,8 +72,7 @@ async def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) ->
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "AAZ", "ZZA", "AZZ", "ZZZ", slow=("AAZ", "ZZA", "AZZ"))
+@cases("AAA", "AAZ", "ZZA", "AZZ", "ZZZ")
 async def test_an_old_leader_drops_by_trunc_what_it_alone_has_logged(kinds: str) -> None:
     """Its followers die, and what clients still sent it is in its log, acknowledged to nobody.
 
@@ -105,7 +100,7 @@ async def test_an_old_leader_drops_by_trunc_what_it_alone_has_logged(kinds: str)
             await same_trees(members)
 
 
-@cases("ZZZ", "ZZA", slow=("ZZZ", "ZZA"))
+@cases("ZZZ", "ZZA")
 async def test_an_old_leader_of_zkd_needs_no_snapshot_after_writes_of_a_later_epoch(
     kinds: str,
 ) -> None:

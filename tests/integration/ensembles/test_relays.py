@@ -62,7 +62,6 @@ async def counts_observers(members: AsyncEnsemble, count: int) -> None:
     await until_async(counted, WITHIN_S, members.tails)
 
 
-@pytest.mark.slow("ensembles")
 async def test_a_relay_feeds_its_region_and_is_replaced() -> None:
     """The observers start empty. The relay is killed, and its return displaces no one."""
     settings = ONE_VOTER | {"region.east": "2,3,4"}
@@ -88,7 +87,36 @@ async def test_a_relay_feeds_its_region_and_is_replaced() -> None:
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
+async def test_a_region_that_is_cut_off_reads_on_and_catches_up_through_its_relay(network) -> None:
+    settings = ONE_VOTER | {"observer.maxStaleness": "5m", "maxSessionTimeout": "60000"}
+
+    def connect(sid: int) -> wire.Client:
+        host, port = members.address(sid)
+        return wire.Client(port, WITHIN_S, host, timeout_ms=60_000)
+
+    def reads(client: wire.Client, value: bytes) -> bool:
+        err, reply = client.call(wire.GET_DATA, wire.watched("/owner"))
+        return err == 0 and reply[4:].startswith(value)
+
+    with network.inside():
+        ensemble = AsyncEnsemble("ZZZ", observers=(2, 3), settings=settings, hosts=network)
+        async with ensemble as members:
+            await members.start()
+            fed = 5 - await one_stream(members, (2, 3))
+            with connect(1) as home, connect(fed) as distant:
+                home.ask(wire.CREATE, wire.create("/owner", b"old", wire.OPEN, 0))
+                until(lambda: reads(distant, b"old"))
+                network.part([1], [2, 3])
+                home.ask(wire.SET_DATA, wire.set_data("/owner", b"new", -1))
+                await members.mode_is(fed, "")
+                assert reads(distant, b"old")
+                network.heal()
+                until(lambda: reads(distant, b"new"), WITHIN_S)
+                await one_stream(members, (2, 3))
+                distant.ask(wire.SET_DATA, wire.set_data("/owner", b"distant", -1))
+                assert reads(home, b"distant")
+
+
 @cases("ZZZZZZ", "AAAZZZ")
 async def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
     async with AsyncEnsemble(kinds, observers=EAST, settings=REGIONS) as members:
@@ -110,7 +138,6 @@ async def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
 async def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: Path) -> None:
     settings = between_members(tmp_path) | {"region.east": "1,4,5"}
     async with AsyncEnsemble("ZZZZZ", observers=(4, 5), settings=settings) as members:
@@ -128,7 +155,6 @@ async def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_p
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
 async def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path) -> None:
     """Server 2 reaches the leader, but its certificate is for another host than its own."""
     ca = Authority(tmp_path)
@@ -154,7 +180,6 @@ async def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path
         assert "certificate" in warning
 
 
-@pytest.mark.slow("ensembles")
 async def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() -> None:
     """The test plays server 4, whose slow acknowledgement occupies the relay for 10 s."""
     settings = ONE_VOTER | {"region.east": "2,3,4", "initLimit": "6", "syncLimit": "6"}
@@ -178,7 +203,6 @@ async def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() ->
         assert "learner.connected" not in members.log_from(1, position)
 
 
-@pytest.mark.slow("ensembles")
 @cases("ZZZA")
 async def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) -> None:
     settings = ONE_VOTER | {"region.east": "2,3,4"}
@@ -190,7 +214,6 @@ async def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) 
         await members.caught_up()
 
 
-@pytest.mark.slow("ensembles")
 async def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbour() -> None:
     def moves(members: AsyncEnsemble, old: int, new: int) -> None:
         path = f"/from-{old}"
@@ -208,7 +231,6 @@ async def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_ne
         await asyncio.to_thread(moves, members, 3, 2)
 
 
-@pytest.mark.slow("ensembles")
 async def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
     async with AsyncEnsemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
         await members.start()
@@ -237,7 +259,6 @@ async def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
         await until_async(are_fresh, WITHIN_S)
 
 
-@pytest.mark.slow("ensembles")
 async def test_readyz_and_the_console_show_regions_sources_and_ages() -> None:
     def look(members: AsyncEnsemble, relay: int, fed: int) -> None:
         ports = {sid: port_of(server) for sid, server in members.servers.items()}

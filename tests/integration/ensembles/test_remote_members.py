@@ -42,7 +42,6 @@ async def rejoins_under_load(members: AsyncEnsemble) -> None:
         await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
 async def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
     async with AsyncEnsemble("ZZZ", settings=APART | between_members(tmp_path)) as members:
         await members.start_led_by(3)
@@ -56,7 +55,6 @@ async def test_only_the_connection_between_regions_is_compressed(tmp_path: Path)
         assert 0 < after < before
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("compression", ["true", "false"])
 async def test_a_remote_observer_follows_an_observer_master(compression: str) -> None:
     settings = {"observerMasterPort": "2191", "quorum.compression": compression}
@@ -73,7 +71,7 @@ async def test_a_remote_observer_follows_an_observer_master(compression: str) ->
         await same_trees(members, *HOME[1:], OBSERVER)
 
 
-@cases("AZZ", "ZZA", slow=("AZZ", "ZZA"))
+@cases("AZZ", "ZZA")
 async def test_apache_zookeeper_in_another_region(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=APART) as members:
         await members.start_led_by(3)
@@ -81,7 +79,6 @@ async def test_apache_zookeeper_in_another_region(kinds: str) -> None:
         assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
 async def test_release_1_1_in_the_same_region_exchanges_no_pages(old: int, tmp_path: Path) -> None:
     async with AsyncEnsemble("ZZZ") as members:
@@ -90,7 +87,6 @@ async def test_release_1_1_in_the_same_region_exchanges_no_pages(old: int, tmp_p
         await rejoins_under_load(members)
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
 @pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES.keys())
 async def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
@@ -101,7 +97,6 @@ async def test_an_earlier_release_in_another_region(release: str, old: int, tmp_
         assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("masters", [{}, {"observerMasterPort": "2191"}], ids=["leader", "master"])
 async def test_a_snapshot_resumes_after_a_cut(masters: dict[str, str]) -> None:
     size = 12_000_000

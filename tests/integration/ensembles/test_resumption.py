@@ -20,7 +20,6 @@ from tests.harness.admin import ask_all, port_of
 from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble, wired
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, metric, mode
 from tests.integration.ensembles.scenes import cases
@@ -167,7 +166,6 @@ def hand_over(server, to):
     return not CliRunner().invoke(leader_command, ["move", str(to), str(server.data_dir)]).exit_code
 
 
-@pytest.mark.slow("ensembles")
 def test_connections_outlast_a_move_of_the_leader(members):
     with writing(ports_of(members), "moved") as go_on:
         for _ in range(3):
@@ -176,14 +174,13 @@ def test_connections_outlast_a_move_of_the_leader(members):
             go_on()
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("role", "process"),
     [
         *(("leader", "peer"), ("leader", "storage"), ("follower", "peer")),
         *(
-            slow("follower", "storage", suite="ensembles"),
-            slow("observer", "peer", suite="ensembles"),
+            ("follower", "storage"),
+            ("observer", "peer"),
             ("observer", "storage"),
         ),
     ],
@@ -198,7 +195,6 @@ def test_connections_outlast_the_restart_of_a_process(members, role, process):
         until(lambda: metric(port, RESUMED) > resumed)
 
 
-@pytest.mark.slow("ensembles")
 @cases("ZAAA")
 def test_connections_outlast_roles_under_leaders_of_apache_zookeeper(kinds):
     with Ensemble(kinds, started=False) as ensemble:
@@ -239,8 +235,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         assert children(other, "/a") == names(4)
 
 
-@pytest.mark.slow("ensembles")
-@pytest.mark.parametrize("limit", [slow(1000, suite="ensembles"), 4])
+@pytest.mark.parametrize("limit", [1000, 4])
 def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
     """Beyond the limit its connection is not read, and so its end is not read either."""
     with wired(far=(1,), globalOutstandingLimit=limit, **PATIENT) as (ensemble, lines):
@@ -260,7 +255,6 @@ def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
         assert bystander.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
 
 
-@pytest.mark.slow("ensembles")
 def test_an_abandoned_write_is_refused_while_its_session_has_no_connection():
     with wired(far=(1,), syncLimit=100) as (ensemble, lines):
         client, bystander = (connect(ensemble.servers[1].port) for _ in range(2))
@@ -295,7 +289,6 @@ def test_handshakes_wait_for_the_next_leader(members):
         client.close()
 
 
-@pytest.mark.slow("ensembles")
 def test_a_member_without_a_majority_answers_reads_and_then_closes():
     with Ensemble(3, **{"election.wait": "3s", "localSessionsEnabled": "true"}) as ensemble:
         leader = ensemble.leader()
@@ -313,7 +306,6 @@ def test_a_member_without_a_majority_answers_reads_and_then_closes():
         assert reader.wait_closed() == b""
 
 
-@pytest.mark.slow("ensembles")
 def test_a_wait_of_0_closes_connections_with_the_role():
     with Ensemble(3, **{"election.wait": 0}) as ensemble:
         leader = ensemble.leader()
@@ -322,7 +314,6 @@ def test_a_wait_of_0_closes_connections_with_the_role():
         assert client.wait_closed() == b""
 
 
-@pytest.mark.slow("ensembles")
 def test_local_sessions_and_their_watches_stay_and_can_be_upgraded():
     local = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with Ensemble(3, **local, **PATIENT) as ensemble:
@@ -349,7 +340,6 @@ def in_tree_file(server, path):
         return tree.node(path) is not None
 
 
-@pytest.mark.slow("ensembles")
 def test_a_snapshot_costs_only_the_connections_that_would_miss_something():
     with wired(far=(1,), forceSnapshotSync="true", **PATIENT) as (ensemble, lines):
         port = ensemble.servers[1].port
@@ -395,10 +385,9 @@ def read_until(client, done):
     until(read)
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("sync_limit", "masters"),
-    [(10, False), slow(500, False, suite="ensembles"), slow(10, True, suite="ensembles")],
+    [(10, False), (500, False), (10, True)],
     ids=["the role ends first", "the lease ends first", "behind a master"],
 )
 def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit, masters):
@@ -434,8 +423,7 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
             read_until(reader, lambda: False)
 
 
-@pytest.mark.parametrize("local", ["false", slow("true", suite="ensembles")])
-@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("local", ["false", "true"])
 def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(local):
     with wired(1, (4,), syncLimit=10, localSessionsEnabled=local, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
@@ -466,7 +454,6 @@ def test_a_cut_off_observer_closes_for_a_sync_or_write_and_keeps_the_session(loc
         assert client.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
 
 
-@pytest.mark.slow("ensembles")
 def test_a_session_that_has_attached_without_a_lease_does_not_find_its_lock():
     with wired(1, (4,), syncLimit=10, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
@@ -498,7 +485,6 @@ def returning(client, port, **options):
     return until(synced)
 
 
-@pytest.mark.slow("ensembles")
 def test_a_write_whose_client_was_told_of_no_result_is_audited():
     with wired(1, (4,), syncLimit=10, **STALE, **{"audit.enable": "true"}) as (ensemble, lines):
         server = ensemble.servers[4]
@@ -518,7 +504,6 @@ def test_a_write_whose_client_was_told_of_no_result_is_audited():
         returning(client, server.port)
 
 
-@pytest.mark.slow("ensembles")
 def test_an_observer_reads_on_no_longer_than_it_may():
     with wired(1, (4,), syncLimit=10, **STALE | {"observer.maxStaleness": "6s"}) as (
         ensemble,
@@ -536,7 +521,6 @@ def test_an_observer_reads_on_no_longer_than_it_may():
             wire.Client(port, session=reader.session.session, password=reader.session.password)
 
 
-@pytest.mark.slow("ensembles")
 def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
     settings = {"observer.maxStaleness": "2s", "admin.enableServer": "true", "admin.serverPort": 0}
     with wired(1, (4,), syncLimit=100, **settings) as (ensemble, lines):

@@ -6,8 +6,6 @@ case is an observer.
 
 from __future__ import annotations
 
-import pytest
-
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import CONFIG, furnish, tree_of
 from tests.integration.ensembles.load import clients
@@ -16,8 +14,7 @@ from tests.integration.ensembles.scenes import cases, same_trees
 MIXED = ("AAAz", "ZAA", "AAZ", "ZZA", "AZZ", "ZZZ", "ZZZa")
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "AAAa", *MIXED, slow=("AAAz", "ZAA", "AAZ", "ZZA", "AZZ", "ZZZa"))
+@cases("AAA", "AAAa", *MIXED)
 async def test_restarts_and_kills_of_every_member_lose_nothing(kinds: str) -> None:
     observers = [sid for sid, kind in enumerate(kinds, 1) if kind.islower()]
     leader = max(sid for sid, kind in enumerate(kinds, 1) if kind.isupper())
@@ -44,8 +41,7 @@ async def test_restarts_and_kills_of_every_member_lose_nothing(kinds: str) -> No
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "AAZ", "ZZA", "ZZZ", slow=("AAZ", "ZZA"))
+@cases("AAA", "AAZ", "ZZA", "ZZZ")
 async def test_a_stopped_leader_that_goes_on_has_lost_its_place_and_catches_up(kinds: str) -> None:
     """SIGSTOP until it is given up: the others elect another, which it must then follow."""
     async with AsyncEnsemble(kinds) as members:
@@ -64,7 +60,7 @@ async def test_a_stopped_leader_that_goes_on_has_lost_its_place_and_catches_up(k
             await same_trees(members)
 
 
-@cases("AAA", "ZAA", "AAZ", "ZZZ", slow=("ZAA", "AAZ", "ZZZ"))
+@cases("AAA", "ZAA", "AAZ", "ZZZ")
 async def test_the_longer_history_leads_whatever_the_ids_are(kinds: str) -> None:
     """Member 3 was away; when only it and 1 are there, 1 leads, and 3 gets what it missed."""
     async with AsyncEnsemble(kinds) as members:
@@ -86,8 +82,7 @@ async def test_the_longer_history_leads_whatever_the_ids_are(kinds: str) -> None
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAAa", "AAAz", "AAZa", "ZZZa", "ZZZz", slow=("AAZa", "ZZZa", "ZZZz"))
+@cases("AAAa", "AAAz", "AAZa", "ZZZa", "ZZZz")
 async def test_an_observer_is_in_no_quorum(kinds: str) -> None:
     """One voter of three and the observer serve nobody; with a second voter they do again."""
     async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:
@@ -108,8 +103,7 @@ async def test_an_observer_is_in_no_quorum(kinds: str) -> None:
             await same_trees(members)
 
 
-@pytest.mark.slow("ensembles")
-@cases("AAA", "AAZ", "ZAA", "ZZZ", slow=("ZAA", "ZZZ"))
+@cases("AAA", "AAZ", "ZAA", "ZZZ")
 async def test_every_member_shows_the_configuration_and_how_far_it_is(kinds: str) -> None:
     """/zookeeper/config and the zxid of `srvr`, which tools and operators look at."""
     async with AsyncEnsemble(kinds) as members:

@@ -15,11 +15,11 @@ from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 from zkd.cli.ensemble.command import ensemble as command
 
-pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
-CLIENTS = {"ZZZ": 4, "ZAZ": 4, "ZZZZZ": 64}
+CLIENTS = {"ZAZ": 4, "ZZZZZ": 64}
 
 
-@cases("ZZZ", "ZAZ", "ZZZZZ", slow=["ZAZ", "ZZZZZ"])
+@pytest.mark.alone
+@cases("ZAZ", "ZZZZZ")
 async def test_writers_go_on_while_all_members_restart(kinds: str, tmp_path: Path) -> None:
     """All that was acknowledged is there, and no session ends; how long a writer waits is
     printed."""

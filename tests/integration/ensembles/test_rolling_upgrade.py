@@ -34,7 +34,6 @@ PREVIOUS = "b080f3f"
 """The last release without ensemble IDs. It has the present storage format."""
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 
@@ -106,7 +105,7 @@ async def test_members_get_this_version_one_by_one_and_go_back(
             await same_trees(members)
 
 
-@pytest.mark.parametrize("release", ["1.0.0", "1.1.0"])
+@pytest.mark.parametrize("release", ["1.0.0", "1.1.0", pytest.param([*RELEASES][-1], id="last")])
 async def test_members_are_upgraded_and_rolled_back_with_their_data(
     release: str, tmp_path: Path
 ) -> None:

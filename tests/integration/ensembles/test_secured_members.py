@@ -17,8 +17,6 @@ from tests.harness.waiting import until
 from zkd.config import load
 from zkd.server.peer.wire.login import REJECTED
 
-pytestmark = pytest.mark.slow("ensembles")
-
 
 @pytest.fixture
 def ensemble(tmp_path):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
@@ -11,8 +9,7 @@ from tests.integration.ensembles.scenes import cases, same_trees
 MOVES = 30
 
 
-@cases("AAA", "AAAz", "AAZ", "ZZA", "ZZZ", slow=("AAAz", "ZZA", "ZZZ"))
-@pytest.mark.slow("ensembles")
+@cases("AAA", "AAAz", "AAZ", "ZZA", "ZZZ")
 async def test_a_session_moves_with_its_ephemerals_and_watches(kinds: str) -> None:
     """All connections are cut again and again; each client comes back to the next member."""
     observers = [sid for sid, kind in enumerate(kinds, 1) if kind.islower()]

@@ -15,7 +15,6 @@ from zkd.zab.failure_detection import CUT_OFF
 
 PATIENT = {"tickTime": "2000", "syncLimit": "300", "initLimit": "300"}
 """No wait of these tests lasts until syncLimit."""
-SLOW = pytest.mark.slow("ensembles")
 
 
 async def logs(members: AsyncEnsemble, sid: int, text: str, position: int = 0) -> None:
@@ -32,7 +31,7 @@ async def beating(members: AsyncEnsemble, *sids: int) -> None:
     await until_async(all_have, why=members.tails)
 
 
-@cases("ZZZz", "AZZZZ", slow=("AZZZZ",))
+@cases("ZZZz", "AZZZZ")
 async def test_a_frozen_leader_is_replaced(kinds: str) -> None:
     """An Apache ZooKeeper follower is not asked, and joins when the old leader lets it go."""
     observers = [4] if "z" in kinds else []
@@ -58,7 +57,6 @@ async def test_a_frozen_leader_is_replaced(kinds: str) -> None:
             assert kind != "A" or "short response" not in members.log_from(sid)
 
 
-@SLOW
 async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -> None:
     with network.inside():
         async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
@@ -77,7 +75,6 @@ async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Netw
                 await same_trees(members)
 
 
-@SLOW
 @pytest.mark.parametrize("other", ["runs", "is down"])
 async def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
     with network.inside():
@@ -97,7 +94,7 @@ async def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) ->
                 assert "member.role" not in members.log_from(sid, end)
 
 
-@cases("ZZA", slow=("ZZA",))
+@cases("ZZA")
 async def test_sync_limit_holds_under_a_leader_without_heartbeats(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=PATIENT) as members:
         await members.start_led_by(3)

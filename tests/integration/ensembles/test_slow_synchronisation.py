@@ -16,7 +16,6 @@ from tests.performance.regions.traffic import fill
 from tests.performance.regions.values import random_values
 
 
-@pytest.mark.slow("ensembles")
 def test_a_learner_that_stores_its_snapshot_slowly_keeps_its_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -39,7 +38,6 @@ def test_a_learner_that_stores_its_snapshot_slowly_keeps_its_connection(
         assert server.log.read_text()[before:].count("by=SNAP") == 1
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("regions", [{}, {"region.away": "2"}], ids=["no regions", "two regions"])
 def test_a_leader_waits_for_a_slow_follower_that_its_quorum_needs(regions: dict[str, str]) -> None:
     """The transfer takes three times initLimit. The kernel buffers a large part of it."""

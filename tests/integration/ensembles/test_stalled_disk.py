@@ -12,16 +12,7 @@ from tests.harness.words import four_letters
 from zkd.zab.state import DISK_STALLED
 
 
-@pytest.mark.parametrize(
-    "role",
-    [
-        "leader",
-        *(
-            pytest.param(one, marks=pytest.mark.slow("ensembles"))
-            for one in ("follower", "observer")
-        ),
-    ],
-)
+@pytest.mark.parametrize("role", ["leader", "follower", "observer"])
 def test_a_member_whose_storage_stands_still_steps_back_and_returns(role: str) -> None:
     with Ensemble(3, int(role == "observer"), syncLimit=10) as ensemble:
         sid = next(sid for sid, mode in ensemble.modes().items() if mode == role)

@@ -55,8 +55,7 @@ async def change(members: AsyncEnsemble, order: Iterable[int], settings: dict[st
         await members.caught_up()
 
 
-@cases("ZZZ", "AAZ", "AZZ", slow=("ZZZ", "AZZ"))
-@pytest.mark.slow("ensembles")
+@cases("ZZZ", "AAZ", "AZZ")
 async def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None:
     """With zkd and Apache ZooKeeper leading; a snapshot goes over TLS, too."""
     async with AsyncEnsemble(kinds, settings=stores | TLS) as members:
@@ -73,7 +72,7 @@ async def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None
             await same_trees(members)
 
 
-@cases("ZZZ", "AZZ", "AAA", slow=("ZZZ", "AZZ"))
+@cases("ZZZ", "AZZ", "AAA")
 async def test_from_plain_to_tls_one_server_at_a_time(kinds: str, stores: dict[str, str]) -> None:
     """Plain, both accepted, TLS used, TLS alone: clients notice nothing but reconnects."""
     async with AsyncEnsemble(kinds) as members:

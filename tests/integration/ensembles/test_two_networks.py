@@ -28,8 +28,7 @@ def network() -> Iterator[TwoNetworks]:
         yield network
 
 
-@cases("ZZZ", "AZZ", slow=["AZZ"])
-@pytest.mark.slow("ensembles")
+@cases("ZZZ", "AZZ")
 async def test_the_loss_of_one_network_is_survived_on_the_other(
     network: TwoNetworks, kinds: str
 ) -> None:
@@ -60,7 +59,7 @@ async def test_the_loss_of_one_network_is_survived_on_the_other(
             assert max(took) < 20.0
 
 
-@cases("ZZZ", slow=["ZZZ"])
+@cases("ZZZ")
 async def test_a_server_starts_while_one_of_its_networks_is_missing(
     network: TwoNetworks, kinds: str
 ) -> None:

@@ -44,7 +44,7 @@ def restores(hosts: str, port: int) -> None:
         assert api.code("POST", "/subtree/copy", {"to": "/copy"}, path="/customers") == "ok"
 
 
-@cases("ZA", slow=["ZA"])
+@cases("ZA")
 async def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
     port = free_port()
     async with AsyncEnsemble(kinds) as members:

@@ -237,7 +237,6 @@ LOWEST = {
 }
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(("asked", "lowest"), LOWEST.items())
 def test_a_role_admits_without_permissions_on_the_root(
     port: int, asked: str, lowest: str | None
@@ -359,7 +358,7 @@ class IdentityProvider(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("console")
 def test_a_browser_signs_in_at_another_site_and_comes_back_to_its_page(
     port: int, passes: Passes, tmp_path: Path
 ) -> None:

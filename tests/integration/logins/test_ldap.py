@@ -31,8 +31,6 @@ from tests.integration.logins.slapd import (
 from zkd.plugins.api import AuthFailed, Expired, SettingError, Unavailable
 from zkd.testing import AuthCase, AuthProviderContract
 
-pytestmark = pytest.mark.heavy
-
 MODES = [{}, TEMPLATE | NO_SERVICE, {"group_source": "memberOf"}]
 
 

@@ -1,4 +1,4 @@
-"""Logins by LDAP on three members, with kazoo and the Java client. The suite `logins` prints
+"""Logins by LDAP on three members, with kazoo and the Java client. The suite `security` prints
 figures."""
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import SERVICE, Slapd, user_dn
 
-pytestmark = pytest.mark.slow("logins")
+pytestmark = pytest.mark.suite("security")
 
 RECHECK_S, AUTH_TIMEOUT_S, GRACE_S = 3, 3, 10
 HANG_S = 60

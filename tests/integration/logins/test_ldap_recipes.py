@@ -1,6 +1,6 @@
 """The recipes in zkd-auth-ldap's README, with slapd and Samba behind a round trip of 100 ms.
 
-The delay applies to every frame, so also to TCP's handshake. The suite `logins` prints the figures,
+The delay applies to every frame, so also to TCP's handshake. The suite `security` has the figures,
 and sets ZKD_CURRENT_LDAP to a conda-forge environment with python-ldap.
 """
 
@@ -31,7 +31,7 @@ from tests.integration.logins import samba as sambas
 from tests.integration.logins.slapd import Slapd, ids, login, outcome, user_dn
 from zkd.plugins.api import AuthFailed, Expired
 
-pytestmark = pytest.mark.slow("logins")
+pytestmark = pytest.mark.suite("security")
 
 HOST, DOMAIN_HOST = "198.18.0.1", "198.18.0.3"
 PASSWORD = "A long password 1"

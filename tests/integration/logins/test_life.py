@@ -339,7 +339,6 @@ def test_a_client_whose_watches_were_refused_has_to_reconnect(
         assert errors == [0, Err.NO_AUTH, Err.NO_AUTH, 0]
 
 
-@pytest.mark.slow("logins")
 def test_kazoo_outlasts_a_hang(impatient: testing.Server, ann: User, path: str) -> None:
     client = impatient.client()
     client.create(path, acl=KAZOO_OPS, ephemeral=True)
@@ -352,7 +351,7 @@ def test_kazoo_outlasts_a_hang(impatient: testing.Server, ann: User, path: str) 
     timer.join()
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("ensembles")
 def test_logins_on_a_follower_through_an_election(installed: None, ann: User, path: str) -> None:
     with Ensemble(**SETTINGS, **{"election.wait": "10s"}) as ensemble:
         leader = ensemble.leader()

@@ -245,7 +245,6 @@ def test_a_reload_reads_the_secret_again(idp, load, tmp_path, method):
     assert sign_in(provider, idp)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_lives_through_outage_renewal_and_withdrawal(idp):
     idp.fault = "down"
     with Server(idp.settings(refresh="300ms")) as server:

@@ -24,7 +24,7 @@ from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins import keycloak as keycloaks
 from zkd.testing.throwaway import Server
 
-pytestmark = pytest.mark.slow("logins")
+pytestmark = pytest.mark.suite("security")
 
 REFRESH_S = 3
 TIMEOUT_S = 3

@@ -135,7 +135,6 @@ def test_a_late_key_is_looked_for_less_and_less_often(idp, load):
     until(lambda: outcome(log_in, provider, token) is None)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_connected_client_gets_its_rights_when_its_key_appears(idp):
     late = idp.published.pop(idp.rotate())
     with Server(idp.settings(fetchPause="100ms", refresh="1s", timeout="4s")) as server:
@@ -246,7 +245,6 @@ def test_a_name_service_that_hangs_keeps_the_time_limit(idp, monkeypatch):
     assert time.monotonic() - began < 15
 
 
-@pytest.mark.slow("repetitions")
 def test_the_shell_takes_a_service_account_and_explains_an_expired_token(idp, tmp_path):
     user = "system:serviceaccount:billing:app"
     settings = {"enforce.auth.enabled": True, "enforce.auth.schemes": "oidc"}

@@ -27,7 +27,7 @@ from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins import keycloak, kubernetes
 from zkd.testing.throwaway import Server
 
-pytestmark = pytest.mark.slow("logins")
+pytestmark = pytest.mark.suite("security")
 
 DELAY_MS = 100
 LINES_MAX = 15

@@ -264,7 +264,7 @@ def test_an_email_address_and_its_verification_come_from_one_answer(idp, load):
 # -- in a browser --------------------------------------------------------------------------------
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("console")
 def test_a_browser_stays_signed_in_and_keeps_unsaved_text_for_its_author(idp):
     idp.lasts_s = 6
     settings = idp.settings(clientId=CLIENT) | ON | {"console.write": "true"}

@@ -168,7 +168,7 @@ def test_the_api_says_omitted(server: testing.Server) -> None:
         assert state["data_length"] == change["size"] >= len(SECRET)
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("console")
 def test_the_console_says_omitted(server: testing.Server) -> None:
     with chromium() as browser:
         tab = Tab(browser, port_of(server))
@@ -243,7 +243,6 @@ def backup(*arguments: object) -> dict:
     return json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_backup_has_all_values_or_reports_a_gap(run_zkd: RunZkd, tmp_path: Path) -> None:
     store = tmp_path / "backup"
     with testing.server(OMIT | {"log.retain": 40, "flush.interval": 10}) as server:
@@ -273,7 +272,7 @@ def test_a_backup_has_all_values_or_reports_a_gap(run_zkd: RunZkd, tmp_path: Pat
     assert run_zkd("show", "/token", tmp_path / "new", "--raw") == (0, "third")
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("compatibility")
 def test_the_marks_outlast_the_setting(run_zkd: RunZkd, tmp_path: Path) -> None:
     data, zxids = tmp_path / "data", []
     for value, setting in ((b"before", {}), (SECRET, OMIT), (b"after", {})):
@@ -302,7 +301,7 @@ def test_a_restore_without_the_configuration_records_no_value(
     assert (b"/token" in stored, b"hunter2" in stored) == (True, False)
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("compatibility")
 def test_release_0_8_refuses_files_that_lack_values(server: testing.Server, tmp_path: Path) -> None:
     sources = unpack_sources("0711b76a", tmp_path / "sources")
     for arguments, reason in (

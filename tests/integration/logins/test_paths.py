@@ -191,7 +191,6 @@ def test_a_request_that_outgrows_the_limit_is_refused(server: testing.Server) ->
     until(lambda: "acl.default.length" in server.log.read_text())
 
 
-@pytest.mark.slow("repetitions")
 def test_a_reload_changes_defaults_and_a_restore_ignores_them(run_zkd: RunZkd) -> None:
     with Ensemble("ZZ") as ensemble:
         first = ensemble.servers[1]
@@ -318,7 +317,7 @@ def test_why_says_what_it_cannot_know(
     assert (found["entry"], "hunter2" in str(found)) == ("home:cy:cdrwa", False)
 
 
-@pytest.mark.slow("logins")
+@pytest.mark.suite("compatibility")
 def test_defaults_and_why_with_apache_zookeeper(run_zkd: RunZkd) -> None:
     with Ensemble("ZA", started=False) as ensemble:
         ensemble.servers[1].configure(DEFAULTS)

@@ -31,7 +31,7 @@ from tests.integration.logins.slapd import Slapd
 from tests.project.systemd.pages import Shell, Step, steps
 from zkd.testing.ports import stable_ports
 
-pytestmark = pytest.mark.slow("logins")
+pytestmark = pytest.mark.suite("security")
 
 SECTION = "Add company logins"
 GROUPS = {"ann": "billing", "mon": "ops", "root": "zk-admins", "eve": "guests"}

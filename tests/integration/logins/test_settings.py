@@ -37,7 +37,6 @@ def served(shared: Site) -> Iterator[Site]:
     assert WORD not in shared.log.read_text()
 
 
-@pytest.mark.slow("repetitions")
 def test_every_command_reports_a_misspelt_setting(tmp_path: Path) -> None:
     site = Site(tmp_path)
     site.write(f"{KEY}wrod={WORD}", "plugin.auth.clup.x=1")
@@ -63,7 +62,6 @@ def test_the_check_explains_settings_and_reports_the_hooks_error(tmp_path: Path)
     assert rows[f"{KEY}word.file"] == (str(site.secret), "The members' password.")
 
 
-@pytest.mark.slow("logins")
 def test_the_doctor_finds_a_secret_file_that_is_open_or_closed() -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         site = Site(Path(folder))
@@ -152,7 +150,6 @@ def test_a_secret_from_a_file_appears_nowhere(served: Site) -> None:
             assert WORD not in served.get(served.admin, path, login)
 
 
-@pytest.mark.slow("logins")
 def test_the_support_bundle_has_no_secret(served: Site) -> None:
     assert not served.accepts("crash")
     bundle = served.folder / "bundle.tar.gz"
@@ -164,7 +161,6 @@ def test_the_support_bundle_has_no_secret(served: Site) -> None:
     assert WORD not in content
 
 
-@pytest.mark.slow("logins")
 def test_clients_are_served_while_a_reload_hangs(served: Site) -> None:
     served.configure(mode="hang")
     os.kill(served.pid, signal.SIGHUP)
@@ -174,7 +170,6 @@ def test_clients_are_served_while_a_reload_hangs(served: Site) -> None:
     until(lambda: refusal.search(served.log.read_text()), 30)
 
 
-@pytest.mark.slow("repetitions")
 def test_every_process_closes_its_provider_and_does_not_wait_long(tmp_path: Path) -> None:
     site = Site(tmp_path)
     for _ in site.serve():

@@ -18,7 +18,7 @@ from tests.integration.console.browser import Tab, chromium
 from tests.integration.logins.slapd import Slapd
 from zkd import testing
 
-pytestmark = [pytest.mark.heavy, pytest.mark.slow("logins")]
+pytestmark = pytest.mark.suite("console")
 
 GROUPS = {"olga": "operators", "ann": "shop", "worker": "shop", "bernd": "billing"}
 SETTINGS = ON | {

@@ -45,7 +45,6 @@ def check(run_zkd, tmp_path):
     return check
 
 
-@pytest.mark.slow("repetitions")
 def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
     port = free_port()
     with Slapd() as slapd, IdentityProvider() as provider:
@@ -79,7 +78,6 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
                 until(lambda scheme=scheme: not troubled(scheme) and not problems())
 
 
-@pytest.mark.slow("logins")
 def test_the_check_asks_the_directory_only_on_request(check):
     with Slapd() as slapd:
         slapd.add_user("ann", "secret")

@@ -330,7 +330,6 @@ ALONE: dict[Callable[[Server], None], str] = {
 }
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("act", ALONE, ids=lambda act: act.__name__)
 def test_doing_it_moves_the_metric(alone: Server, act: Callable[[Server], None]) -> None:
     moves(alone, ALONE[act].split(), lambda: act(alone))

@@ -25,7 +25,7 @@ from tests.integration.monitoring.apache_metrics import (
 )
 from zkd.testing.throwaway import Server
 
-pytestmark = pytest.mark.slow("ensembles")
+pytestmark = pytest.mark.suite("ensembles")
 
 OBSERVER = 4
 
@@ -123,7 +123,6 @@ def test_a_client_that_comes_from_another_server(ensemble: Ensemble) -> None:
     assert numbers(by_role["leader"])["revalidate_count"] > leader["revalidate_count"]
 
 
-@pytest.mark.slow("repetitions")
 def test_a_follower_that_stands_still_is_left(ensemble: Ensemble) -> None:
     """And without the other one the leader serves nobody."""
     leader = ensemble.leader()

@@ -23,8 +23,6 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.server.admin.metrics import MemoryWatch
 
-pytestmark = pytest.mark.slow("repetitions")
-
 FILES = sorted((CONF / "grafana" / "dashboards").glob("*.json"))
 DASHBOARDS = {file.stem: json.loads(file.read_text()) for file in FILES}
 VALUES = {
@@ -83,7 +81,6 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Prometheus,
         yield prometheus, ensemble
 
 
-@pytest.mark.slow("repetitions")
 def test_every_query_of_every_panel_returns_data(live: tuple[Prometheus, Ensemble]) -> None:
     prometheus, ensemble = live
     empty = queries()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
@@ -22,7 +20,6 @@ def number(server: Server, name: str) -> float:
     return float(mntr(server)[name])
 
 
-@pytest.mark.slow("repetitions")
 def test_members_count_their_elections_proposals_and_commits() -> None:
     with Ensemble(3, observers=1, initLimit=100, syncLimit=100) as ensemble:
         leader = ensemble.leader()
@@ -61,7 +58,6 @@ def test_members_count_their_elections_proposals_and_commits() -> None:
         assert grown(winner, "zkd_failovers_total") == 1
 
 
-@pytest.mark.slow("repetitions")
 def test_a_follower_that_lags_is_seen_and_told() -> None:
     with Ensemble(3, tickTime=500, syncLimit=20) as ensemble:
         leads = ensemble.leader()

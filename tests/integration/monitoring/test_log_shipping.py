@@ -23,7 +23,7 @@ from zkd import testing
 
 RSYSLOGD = shutil.which("rsyslogd", path="/usr/sbin:/sbin")
 pytestmark = [
-    pytest.mark.slow("log-shipping"),
+    pytest.mark.suite("operation"),
     pytest.mark.skipif(RSYSLOGD is None, reason="needs rsyslog and rsyslog-elasticsearch"),
 ]
 Indexed = list[tuple[str, dict[str, Any]]]

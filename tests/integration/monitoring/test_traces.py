@@ -97,7 +97,6 @@ def hops(root: Span, children: list[Span]) -> list[str]:
     return [child.name for child in children]
 
 
-@pytest.mark.slow("repetitions")
 def test_one_server_configured_by_variables(
     collector: Collector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,7 +140,6 @@ def test_one_server_configured_by_variables(
     assert not any(b"hunter2" in body or b"private" in body for body in collector.bodies)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_slow_write_through_a_follower(collector: Collector) -> None:
     settings = {
         "trace.rate": 0.001,

@@ -101,7 +101,6 @@ def test_the_busiest_paths_sessions_and_users(scraped: Scraped) -> None:
         assert len([name for name in samples if name.startswith(f"zkd_top_{kind}")]) <= 40
 
 
-@pytest.mark.slow("repetitions")
 def test_writes_to_many_znodes_make_none_of_them_busy(scraped: Scraped) -> None:
     client = scraped.server.client()
     client.create("/spread")

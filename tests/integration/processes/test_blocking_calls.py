@@ -126,7 +126,6 @@ def test_a_server_whose_back_ends_have_names_serves(tmp_path, environment) -> No
             until(lambda host=host: f"({host}.invalid)" in logs_in(tmp_path), 30, why=host)
 
 
-@pytest.mark.slow("ensembles")
 def test_members_serve_while_the_name_of_a_third_is_looked_up(tmp_path, environment) -> None:
     kind = Kind("sasl", PLAIN | SASL | ALL_WORDS | BETWEEN_MEMBERS, members=2)
     with serving(kind, tmp_path, environment) as servers, servers.owner() as owner:
@@ -134,7 +133,6 @@ def test_members_serve_while_the_name_of_a_third_is_looked_up(tmp_path, environm
         assert "(absent.invalid)" in logs_in(tmp_path)
 
 
-@pytest.mark.slow("repetitions")
 def test_the_reverse_lookup_of_one_client_delays_no_other(tmp_path, environment) -> None:
     names = {"ssl.clientHostnameVerification": "true", "ssl.allowReverseDnsLookup": "true"}
     kind = Kind("x509", TLS | ALL_WORDS | names)

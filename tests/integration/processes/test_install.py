@@ -1,7 +1,7 @@
 """An installation as users make it, outside the checkout, with the newest versions of all that zkd
 needs: what constraints.txt holds back for the other tests is met here first.
 
-The suite `installs` does this on fresh Debians, and compiles there; here the compiled modules of
+tests/project/installs does this on fresh Debians, and compiles there; here the compiled modules of
 the checkout are taken.
 """
 
@@ -32,7 +32,7 @@ def run(*command: str | Path, **settings: str) -> str:
     return done.stdout
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("packages")
 def test_the_sdist_installs_with_the_newest_dependencies_and_serves(tmp_path: Path) -> None:
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
     (packed,) = tmp_path.glob("zkd_server-*.tar.gz")

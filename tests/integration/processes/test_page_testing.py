@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.harness.servers import ROOT
 
 WORKER = '''
@@ -32,7 +30,6 @@ class Worker:
 '''
 
 
-@pytest.mark.slow("repetitions")
 def test_the_examples_work(tmp_path: Path) -> None:
     page = (ROOT / "docs" / "testing.md").read_text()
     blocks = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)

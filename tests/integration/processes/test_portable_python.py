@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.harness.preloads import SITECUSTOMIZE
 
 PROGRAM = """
@@ -30,7 +28,6 @@ with zkd.testing.server(stores, secureClientPort=port) as server:
 """
 
 
-@pytest.mark.slow("repetitions")
 def test_zkd_needs_no_optional_name(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
     done = subprocess.run(

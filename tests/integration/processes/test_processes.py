@@ -79,7 +79,6 @@ def test_a_process_that_dies_is_restarted_alone(server: testing.Server, name: st
         assert until(lambda: client.client_id)[0] == session
 
 
-@pytest.mark.slow("repetitions")
 def test_sigterm_stops_everything_within_two_seconds(server: testing.Server) -> None:
     with connected(server) as client:
         client.create("/kept", b"x")
@@ -89,7 +88,6 @@ def test_sigterm_stops_everything_within_two_seconds(server: testing.Server) -> 
         assert client.get("/kept")[0] == b"x"
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("obstacle", ["a frozen front-end", "a reader of the files"])
 def test_a_stop_leaves_all_data_in_the_main_files(server: testing.Server, obstacle: str) -> None:
     """Storage may be killed on a machine that stands still, so one of three stops must do."""
@@ -122,7 +120,6 @@ def stopped_s(server: testing.Server) -> float:
     return time.monotonic() - began
 
 
-@pytest.mark.slow("repetitions")
 def test_a_small_server_takes_less_than_100_mib() -> None:
     """The proportional share of all its processes, which share what the supervisor loaded.
     With the admin server, as it comes."""
@@ -158,7 +155,6 @@ def test_a_taken_port_is_refused_and_its_holder_named(tmp_path: Path) -> None:
     assert not runtime_dir.exists()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_second_server_on_the_same_data_is_refused(server: testing.Server) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "zkd", "serve", "--set", "clientPort=0"]

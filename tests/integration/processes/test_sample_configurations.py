@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from tests.harness.variants import slow
 from zkd.config import Level, examine
 from zkd.ops.client.server_status import inquire
 from zkd.testing.ports import HOST, stable_ports
@@ -69,8 +68,7 @@ def test_a_sample_passes_the_check(name: str, tmp_path: Path) -> None:
         assert [one for one in examined.findings if one.level is not Level.NOTE] == []
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("name", ["standalone", "three-voters", slow("regions"), "wan"])
+@pytest.mark.parametrize("name", ["standalone", "three-voters", "regions", "wan"])
 def test_a_sample_is_a_service(name: str, tmp_path: Path) -> None:
     sample = CONF / f"{name}.cfg"
     servers = settings_here(sample, tmp_path)

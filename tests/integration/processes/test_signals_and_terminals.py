@@ -195,7 +195,6 @@ def admitted(port: int) -> wire.Client | None:
         return None
 
 
-@pytest.mark.slow("repetitions")
 def test_clients_beyond_the_limit_of_open_files_are_refused_and_the_others_served() -> None:
     with testing.server({"flush.interval": "10ms"}, frontends="1") as server:
         pids = server.pids()

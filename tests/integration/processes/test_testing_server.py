@@ -54,7 +54,6 @@ def test_a_process_that_is_none_is_refused(running: Server) -> None:
         running.kill("frontend 99")
 
 
-@pytest.mark.slow("repetitions")
 def test_stop_and_start_keep_port_data_and_sessions() -> None:
     with zkd.testing.server(tickTime=1000) as server:
         client = server.client(timeout=10.0)
@@ -65,7 +64,6 @@ def test_stop_and_start_keep_port_data_and_sessions() -> None:
         assert until(lambda: client.client_id)[0] == session
 
 
-@pytest.mark.slow("repetitions")
 def test_a_killed_supervisor_takes_all_with_it_and_can_be_started_again() -> None:
     with zkd.testing.server() as server:
         client = server.client()
@@ -95,7 +93,6 @@ def test_a_server_that_does_not_start_says_why() -> None:
         pytest.fail(f"it runs on {server.port}")
 
 
-@pytest.mark.slow("repetitions")
 def test_a_port_that_is_taken_is_given_up_only_if_it_was_not_asked_for(running: Server) -> None:
     with (
         pytest.raises(ServerFailed),
@@ -180,7 +177,6 @@ def user_run(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
-@pytest.mark.slow("repetitions")
 def test_the_fixture_gives_each_test_a_server_of_its_own(tmp_path: Path) -> None:
     done = user_run(tmp_path)
     assert "2 passed" in done.stdout, done.stdout + done.stderr

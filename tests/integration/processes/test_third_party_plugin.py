@@ -30,7 +30,7 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
 
-pytestmark = pytest.mark.slow("repetitions")
+pytestmark = pytest.mark.suite("packages")
 
 ROOT = Path(__file__).parents[3]
 BUILT = (
@@ -156,7 +156,7 @@ def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None
     assert "key or key.file: The signing key." in text
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("packages")
 def test_the_documented_contract_test_passes(python: Path, tmp_path: Path) -> None:
     file = tmp_path / "test_token.py"
     file.write_text(documented_files()[file.name])

@@ -21,7 +21,6 @@ from tests.harness import apache, words
 from tests.harness.data_files import new_generation
 from tests.harness.scripted_member import Script, members
 from tests.harness.servers import connected
-from tests.harness.variants import slow
 from tests.harness.wire import RAW_STAT
 from zkd.base.jute import election, quorum, txn
 from zkd.base.jute.quorum import Kind, LearnerInfo, encode
@@ -155,10 +154,8 @@ async def joined(
     reader.close()
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize(
-    ("my_id", "role"), [(1, "observer"), slow(9, "observer"), (9, "participant")]
-)
+@pytest.mark.suite("ensembles")
+@pytest.mark.parametrize(("my_id", "role"), [(1, "observer"), (9, "observer"), (9, "participant")])
 def test_a_peer_of_an_apache_ensemble_receives_its_tree(
     tmp_path: Path, my_id: int, role: str
 ) -> None:

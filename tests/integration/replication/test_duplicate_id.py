@@ -9,7 +9,6 @@ import pytest
 
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.servers import later_states
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode
 from zkd.server.peer.wire.duplicates import STOOD_S
@@ -21,8 +20,7 @@ def names_two(log: Path) -> str:
     return "\n".join(line for line in lines if " election.duplicate_id " in line)
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("sid", [slow(2), 3], ids=["follower", "leader"])
+@pytest.mark.parametrize("sid", [2, 3], ids=["follower", "leader"])
 def test_a_copied_myid_is_named_by_all_and_harms_nobody(sid: int) -> None:
     """The copy has its own address in its server list. Whichever member it says to be, the true one
     keeps its place and its clients."""
@@ -50,7 +48,6 @@ def test_a_copied_myid_is_named_by_all_and_harms_nobody(sid: int) -> None:
             copied.close()
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
     """It drops the warning, which it does not know."""

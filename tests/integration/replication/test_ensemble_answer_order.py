@@ -5,8 +5,6 @@ from __future__ import annotations
 import struct
 import time
 
-import pytest
-
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
@@ -28,7 +26,6 @@ def answers(client: wire.Client, count: int) -> list[tuple[int, int]]:
     return told
 
 
-@pytest.mark.slow("repetitions")
 def test_a_request_at_a_follower_that_waited_too_long_is_answered_in_its_turn() -> None:
     with Ensemble(3, tickTime=500, throttled_op_wait_time=1000, **NO_HEARTBEATS) as ensemble:
         leader = ensemble.servers[ensemble.leader()]
@@ -49,7 +46,6 @@ def test_a_request_at_a_follower_that_waited_too_long_is_answered_in_its_turn() 
         client.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_what_a_leader_answers_behind_a_sync_waits_for_it() -> None:
     with Ensemble(3, tickTime=500, **NO_HEARTBEATS) as ensemble:
         sid = ensemble.leader()

@@ -60,7 +60,7 @@ ZKD_LEADS = {1: APACHE, 2: APACHE, 3: ZKD}, (1, 3)
 ZKD_HAS_TWO = {1: ZKD, 2: ZKD, 3: APACHE}, (1, 3)
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("who", [ZKD_FOLLOWS, ZKD_LEADS, ZKD_HAS_TWO])
 def test_any_member_is_killed_under_load_and_comes_back(
     mixed: Ensemble, who: tuple[dict[int, str], tuple[int, int]]
@@ -78,7 +78,7 @@ def test_any_member_is_killed_under_load_and_comes_back(
     assert_equal_everywhere(mixed, writer.stop())
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("who", [ZKD_FOLLOWS, ZKD_LEADS])
 def test_a_member_without_data_gets_a_snapshot(
     mixed: Ensemble, who: tuple[dict[int, str], tuple[int, int]]
@@ -112,7 +112,7 @@ def create_twice(client: KazooClient, path: str) -> IAsyncResult:
     return multi.commit_async()
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_a_snapshot_of_a_tree_that_goes_on(mixed: Ensemble) -> None:
     """Apache ZooKeeper writes the tree as it changes: the snapshot holds more than it says."""
     mixed.settings["maxSessionTimeout"] = "30000"  # who reads such a tree sends no pings meanwhile
@@ -157,7 +157,6 @@ def test_what_nobody_else_has_is_truncated(mixed: Ensemble, leads: str) -> None:
     assert_equal_everywhere(mixed, set())
 
 
-@pytest.mark.slow("repetitions")
 def test_a_request_that_the_leader_cannot_read_is_answered_in_its_turn(
     mixed: Ensemble,
 ) -> None:
@@ -204,7 +203,6 @@ def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
     assert client.exists("/app") is None
 
 
-@pytest.mark.slow("repetitions")
 def test_apache_takes_the_counters_of_a_copy(mixed: Ensemble, run_zkd: RunZkd) -> None:
     mixed.put(2, APACHE)
     mixed.start(2, 1)
@@ -222,7 +220,6 @@ def test_apache_takes_the_counters_of_a_copy(mixed: Ensemble, run_zkd: RunZkd) -
     assert client.create("/copy/", sequence=True) == "/copy/0000000300"
 
 
-@pytest.mark.slow("repetitions")
 def test_an_apache_follower_gets_the_versions_of_a_restore(
     mixed: Ensemble, run_zkd: RunZkd, tmp_path: Path
 ) -> None:

@@ -13,7 +13,6 @@ import pytest
 
 from tests.harness.disks import fill
 from tests.harness.ensemble import Ensemble, Writer
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.integration.storage.leaks import on_volumes
 from zkd.ops.client.server_status import inquire
@@ -31,8 +30,8 @@ def _ensemble() -> Iterator[Ensemble]:
         yield ensemble
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize("leads", [True, slow(False)])
+@pytest.mark.suite("ensembles")
+@pytest.mark.parametrize("leads", [True, False])
 def test_a_full_disk_takes_one_member_out_until_there_is_room(
     ensemble: Ensemble, leads: bool
 ) -> None:

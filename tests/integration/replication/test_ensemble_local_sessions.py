@@ -142,7 +142,6 @@ def test_refusals_and_the_end_come_in_their_turn(local: Ensemble, sid: int) -> N
     client.drop()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_server_that_is_cut_off_serves_reads_to_those_who_ask() -> None:
     settings = {"readonlymode.enabled": "true", "minSessionTimeout": 10_000}
     with Ensemble(3, tickTime=TICK_MS, **settings) as ensemble:

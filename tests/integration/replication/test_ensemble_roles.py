@@ -12,7 +12,6 @@ from tests.harness import wire
 from tests.harness.ensemble import Ensemble, Writer, lines, member
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 
 
@@ -30,7 +29,7 @@ def eager() -> Iterator[Ensemble]:
         yield ensemble
 
 
-@pytest.mark.parametrize("syncs", [slow("true"), "false"])
+@pytest.mark.parametrize("syncs", ["true", "false"])
 def test_an_observer_reads_writes_and_counts_for_nothing(syncs: str) -> None:
     """Also one that does not wait for its disk."""
     with Ensemble(3, observers=1, syncEnabled=syncs) as ensemble:
@@ -53,7 +52,6 @@ def test_an_observer_reads_writes_and_counts_for_nothing(syncs: str) -> None:
         until(lambda: "leader" not in ensemble.modes().values())
 
 
-@pytest.mark.slow("repetitions")
 def test_observers_of_a_follower() -> None:
     """They connect to any of the voters but the leader, which has no such port."""
     with Ensemble(3, observers=1, observerMasterPort=free_port()) as ensemble:
@@ -73,7 +71,6 @@ def test_observers_of_a_follower() -> None:
         again.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_leader_that_shall_not_serve_leads() -> None:
     with Ensemble(3, ready=False, leaderServes="no") as ensemble:
 
@@ -91,7 +88,6 @@ def test_a_leader_that_shall_not_serve_leads() -> None:
         refused.drop()
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(("members", "zxids"), [("eager", 1), ("three", 2)])
 def test_a_follower_refuses_what_the_acls_forbid_in_its_turn(
     members: str, zxids: int, request: pytest.FixtureRequest
@@ -111,7 +107,6 @@ def test_a_follower_refuses_what_the_acls_forbid_in_its_turn(
     client.delete("/locked")
 
 
-@pytest.mark.slow("repetitions")
 def test_what_a_follower_refuses_waits_for_what_is_logged_and_not_committed(
     eager: Ensemble,
 ) -> None:
@@ -124,7 +119,6 @@ def test_what_a_follower_refuses_waits_for_what_is_logged_and_not_committed(
             refused.get(timeout=30)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_leader_that_stands_still_is_replaced_and_its_clients_go_on(
     three: Ensemble,
 ) -> None:
@@ -141,7 +135,6 @@ def test_a_leader_that_stands_still_is_replaced_and_its_clients_go_on(
     three.alike(writer.stop())
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("process", ["storage", "peer", "frontend 1"])
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_member_lives_through_the_death_of_one_of_its_processes(
@@ -159,7 +152,6 @@ def test_a_member_lives_through_the_death_of_one_of_its_processes(
     three.alike(writer.stop())
 
 
-@pytest.mark.slow("repetitions")
 def test_the_ids_of_an_ensemble_may_begin_with_0() -> None:
     """Hand-made ones do, also with TTL znodes. A session's id begins with that of its server."""
     ensemble = Ensemble(voters=0)

@@ -100,7 +100,6 @@ def test_a_dead_clients_ephemerals_go_in_time_whichever_server_it_was_on(
     witness.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_that_only_pings_keeps_its_session(ensemble: Ensemble) -> None:
     """Whichever server it is on."""
     clients = {f"/pings-{sid}": connect(ensemble, sid, timeout_ms=4000) for sid in (1, 2, 3)}
@@ -174,7 +173,6 @@ def test_what_cannot_be_read_is_answered_in_its_turn(ensemble: Ensemble, sid: in
     client.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_leader_that_is_never_in_time_expires_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in a container with little CPU: each turn of the peer's loop takes long."""
     monkeypatch.setenv("ZKD_FAILPOINTS", "peer.after-storage=sleep:0.09")

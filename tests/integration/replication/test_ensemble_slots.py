@@ -23,7 +23,6 @@ def slots(folder: Path, pattern: str, since: float) -> set[int]:
     return {int(at / SLOT_S) % 3 for at in times if at > since}
 
 
-@pytest.mark.slow("repetitions")
 def test_members_take_scheduled_snapshots_in_their_slots() -> None:
     """By the servers' own schedule, and by a command that cron starts on all of them at once."""
     settings = {"snapshot.interval": f"{3 * SLOT_S}s", "snapshot.slot": f"{SLOT_S}s"}

@@ -303,7 +303,6 @@ def test_a_client_that_may_be_read_only_hears_that_it_is_not(member: Member) -> 
     client.drop()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_hears_of_its_write_over_a_restart_of_storage(member: Member, tree: Tree) -> None:
     """What the dead storage may not have written is handed on again, in a new incarnation."""
     member.begin(0)
@@ -327,7 +326,6 @@ def test_a_client_hears_of_its_write_over_a_restart_of_storage(member: Member, t
     client.drop()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_restarted_front_end_goes_on_in_the_role(member: Member, tree: Tree) -> None:
     member.begin(0)
     client, _ = attach(member, tree)

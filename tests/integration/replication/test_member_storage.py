@@ -191,7 +191,6 @@ OLD = (10, 0, 0)
 """durable, accepted and current epoch before the order."""
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("order", "point", "after"),
     [

@@ -2,7 +2,7 @@
 are answered and all processes together stay within the memory that is set.
 
 50,000 children in the suite, where only the order of answers tells that nobody waits for a listing;
-a million by the suite `large` (marked slow), where a witness measures how long it waits.
+a million by the suite `scale`, where a witness measures how long it waits.
 """
 
 from __future__ import annotations
@@ -139,12 +139,10 @@ def is_overtaken(run: Run, op: int, body: bytes) -> bool:
     return False
 
 
-@pytest.mark.slow("repetitions")
 def test_fifty_thousand_children(run: Run) -> None:
     fill_read_and_empty(run, 50_000)
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("op", "rest"),
     [(wire.GET_CHILDREN, b"\0"), (COUNT, b"")],
@@ -155,7 +153,7 @@ def test_others_are_answered_during_a_long_read(run: Run, op: int, rest: bytes) 
     assert is_overtaken(run, op, wire.text(DIRECTORY) + rest)
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 def test_a_million_children(run: Run) -> None:
     witness = Witness(run.server.port, "/witness")
     try:

@@ -118,7 +118,6 @@ def test_a_multiread_beyond_its_limits_is_an_error(server: Server) -> None:
         assert f"key=multiRead.{key} limit={limit}" in log
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_that_takes_a_huge_reply_keeps_its_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

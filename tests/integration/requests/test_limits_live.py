@@ -131,7 +131,6 @@ NO_LIMIT = {
 }
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "throttle", [{}, {"request_throttle_max_requests": "1", "request_throttle_stall_time": "0"}]
 )

@@ -115,7 +115,6 @@ LISTINGS = {
 }
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("title", LISTINGS)
 def test_a_listing_is_the_directory_at_the_reply_s_zxid(server: testing.Server, title: str) -> None:
     """With a watch: the next change after the listing brings one event, behind the reply."""

@@ -2,7 +2,7 @@
 million watches have their place in memory.
 
 1,000 clients and 50,000 watches in `make test`; 10,000 clients and 1,000,000 watches by the suite
-`crowds` (marked slow). What it took is printed.
+`scale`. What it took is printed.
 """
 
 from __future__ import annotations
@@ -138,12 +138,11 @@ def storm(count: int) -> None:
         assert "process.died" not in text
 
 
-@pytest.mark.slow("repetitions")
 def test_a_thousand_clients_come_back_at_once_and_none_loses_its_session() -> None:
     storm(1_000)
 
 
-@pytest.mark.slow("crowds")
+@pytest.mark.suite("scale")
 def test_ten_thousand_clients_come_back_at_once_and_none_loses_its_session() -> None:
     storm(10_000)
 
@@ -183,11 +182,10 @@ def watches(count: int) -> None:
         maker.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_fifty_thousand_watches_have_their_place() -> None:
     watches(50_000)
 
 
-@pytest.mark.slow("crowds")
+@pytest.mark.suite("scale")
 def test_a_million_watches_have_their_place() -> None:
     watches(1_000_000)

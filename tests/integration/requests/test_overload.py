@@ -13,7 +13,6 @@ import pytest
 from tests.harness import wire
 from tests.harness.process_tree import frontend_bytes, holder, still
 from tests.harness.secured import tls_server
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from zkd.testing import Server
 
@@ -44,7 +43,6 @@ def test_the_socket_of_a_client_that_never_reads_is_released(zookeeper: Server) 
         until(lambda: not holder(port, zookeeper.port, [frontend]), 10)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_tls_connection_does_not_keep_the_memory_of_its_largest_reply(tmp_path: Path) -> None:
     with tls_server(tmp_path) as tls, contextlib.ExitStack() as stack:
         stack.enter_context(wire.Client(tls.server.port)).ask(wire.CREATE, LARGE)
@@ -65,7 +63,7 @@ def kernel_bytes(port: int) -> int:
     return sum(int(size, 16) for sizes in queues for size in sizes)
 
 
-@pytest.mark.parametrize("kind", ["plain", slow("tls")])
+@pytest.mark.parametrize("kind", ["plain", "tls"])
 @pytest.mark.parametrize("flood", ["unread replies", "partial requests"])
 def test_a_flood_takes_little_memory_and_a_bystander_is_served(
     tmp_path: Path, flood: str, kind: str

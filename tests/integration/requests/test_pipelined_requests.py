@@ -14,7 +14,6 @@ import pytest
 
 from tests.harness import wire, words
 from tests.harness.process_tree import still
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid
 from tests.integration.requests.pipelines import (
@@ -45,7 +44,7 @@ def disturb(server: testing.Server, rng: random.Random) -> None:
         time.sleep(rng.random() / 5)
 
 
-@pytest.mark.parametrize("disturbed", [slow(False), True])
+@pytest.mark.parametrize("disturbed", [False, True])
 def test_every_answer_is_the_one_that_is_due(disturbed: bool) -> None:
     """PIPELINES_S and PIPELINES_SEED: for how long, and which chances."""
     rng = random.Random(os.environ.get("PIPELINES_SEED", "1"))
@@ -96,7 +95,6 @@ def test_what_follows_a_login_waits_for_it() -> None:
         client.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_client_that_reads_slowly_keeps_its_session() -> None:
     """It asks for more than it can take within its timeout, and goes on to say that it lives."""
     with testing.server(tickTime=500, minSessionTimeout=6000) as server:
@@ -175,7 +173,6 @@ def write_while_storage_dies(server: testing.Server, run: Path) -> None:
         one.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_session_leaves_a_front_end_that_is_behind_with_a_request_under_way(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +208,6 @@ def test_a_session_leaves_a_front_end_that_is_behind_with_a_request_under_way(
         assert "process.failed" not in server.log.read_text()
 
 
-@pytest.mark.slow("repetitions")
 def test_what_happens_during_a_long_listing_is_told_behind_it() -> None:
     """Clients know of their watch when the listing has come; an event before it would be lost."""
     with testing.server() as server:

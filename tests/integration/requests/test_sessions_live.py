@@ -127,7 +127,6 @@ def test_a_client_that_has_seen_more_is_sent_away(server: testing.Server) -> Non
     until(lambda: "client.ahead" in server.log.read_text())
 
 
-@pytest.mark.slow("repetitions")
 def test_ten_thousand_requests_in_flight_are_answered_in_order(client: wire.Client) -> None:
     """Reads between writes, each read sees the write before it."""
     make(client, "/order")
@@ -154,7 +153,6 @@ def test_ten_thousand_requests_in_flight_are_answered_in_order(client: wire.Clie
     assert zxids == sorted(zxids)
 
 
-@pytest.mark.slow("repetitions")
 def test_sequential_names_have_no_gap_and_no_duplicate(
     server: testing.Server, client: wire.Client
 ) -> None:
@@ -179,7 +177,6 @@ def test_sequential_names_have_no_gap_and_no_duplicate(
     assert sorted(names) == [f"/sequence/n-{i:010d}" for i in range(1000)]
 
 
-@pytest.mark.slow("repetitions")
 def test_what_one_client_was_told_another_reads_at_once(
     server: testing.Server, client: wire.Client
 ) -> None:
@@ -255,7 +252,6 @@ def test_nobody_hears_of_what_he_may_not_read(server: testing.Server, client: wi
     watcher.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_new_peer_gives_every_session_its_whole_time() -> None:
     """Nobody expires because the process that counts was away."""
     timeout_ms = 6000

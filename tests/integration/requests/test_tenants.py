@@ -121,7 +121,6 @@ def test_a_rate_holds_for_all_front_ends_together(server: Server) -> None:
         client.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: Server) -> None:
     chance = random.Random(7)
     paths = [f"/late/{a}{b}" for a in "abcdef" for b in ("", "/x", "/y", "/x/z")]
@@ -157,7 +156,7 @@ def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: 
     assert until(lambda: usage(server.port, "late")) == wanted
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 def test_the_leader_limits_writes_through_any_member_also_after_an_election() -> None:
     def create(port: int, path: str, login: bytes = b"bob:secret") -> int:
         with wire.Client(port) as client:

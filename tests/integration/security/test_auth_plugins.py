@@ -135,7 +135,6 @@ BADGE = """
 """
 
 
-@pytest.mark.slow("repetitions")
 def test_a_plugin_admits_callers_of_the_admin_server_and_refuses_none_by_being_late(
     plugins: PluginFolder,
 ) -> None:
@@ -249,7 +248,6 @@ def test_a_plugin_that_freezes_its_process_is_named_and_skipped(plugins: PluginF
             assert client.next().err == Err.AUTH_FAILED
 
 
-@pytest.mark.slow("repetitions")
 def test_a_required_plugin_that_freezes_its_process_ends_the_start(plugins: PluginFolder) -> None:
     plugins.add("auth.frozen", HOLDS_THE_GIL)
     with (
@@ -261,7 +259,6 @@ def test_a_required_plugin_that_freezes_its_process_ends_the_start(plugins: Plug
         pass
 
 
-@pytest.mark.slow("repetitions")
 def test_the_watchdog_leaves_a_slow_import_to_the_loader(plugins: PluginFolder) -> None:
     plugins.add("auth.stuck", STUCK + "    threading.Event().wait(5)\n")
     with testing.server(QUICK_WATCHDOG | {"authProvider.1": "plugin:stuck"}) as server:

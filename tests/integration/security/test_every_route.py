@@ -231,8 +231,8 @@ def excused(answer: Answer, *, root_is_open: bool) -> set[str]:
     ("kind", "run"),
     [
         ("open", "short"),
-        pytest.param("SASL", "short", marks=pytest.mark.slow("access")),
-        *(pytest.param(kind, "whole", marks=pytest.mark.slow("access")) for kind in KINDS),
+        pytest.param("SASL", "short", marks=pytest.mark.suite("security")),
+        *(pytest.param(kind, "whole", marks=pytest.mark.suite("security")) for kind in KINDS),
     ],
 )
 def test_no_route_gives_more_than_the_client_port(

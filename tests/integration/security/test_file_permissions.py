@@ -68,7 +68,6 @@ def test_a_start_closes_the_files_that_a_script_has_opened() -> None:
         assert "files.closed" in server.log.read_text()
 
 
-@pytest.mark.slow("repetitions")
 def test_a_server_with_an_open_key_outside_its_directories_does_not_start() -> None:
     with running() as server:
         server.stop()

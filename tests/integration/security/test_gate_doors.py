@@ -98,7 +98,6 @@ def test_numbers_stay_open_without_the_names_in_them(port, ann):
         assert ask_all(port, "/commands/ruok", authorization=header).json["error"] is None
 
 
-@pytest.mark.slow("repetitions")
 def test_a_user_sees_no_name_size_or_owner_that_acls_hide(port, ann):
     ann.create("/vault", acl=ANN_ONLY)
     ann.create("/vault/Hidden", b"12345", acl=OPEN_ACL_UNSAFE, ephemeral=True)
@@ -130,7 +129,6 @@ def test_a_user_sees_no_name_size_or_owner_that_acls_hide(port, ann):
         assert "Hidden" not in str(other.get(route)), route
 
 
-@pytest.mark.slow("repetitions")
 def test_guesses_are_audited_by_name_and_limited_on_all_doors_together(running, port):
     there = {"X-Forwarded-For": "127.0.0.7"}
     assert statuses(port, Authorization="sasl ann:wrong", **there) == [401] * 3

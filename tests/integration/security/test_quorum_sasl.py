@@ -46,7 +46,6 @@ def users_file(tmp_path: Path) -> Path:
     return path
 
 
-@pytest.mark.slow("repetitions")
 def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Path) -> None:
     """The others serve; it hears nothing, and comes in as soon as it knows it."""
     wrong = tmp_path / "wrong.yaml"
@@ -92,7 +91,7 @@ def secrets(
         yield jaas, {"quorum.auth.kerberos.servicePrincipal": principal}
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 @pytest.mark.apache
 @pytest.mark.parametrize("secrets", ["DIGEST-MD5", "GSSAPI"], indirect=True)
 def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:

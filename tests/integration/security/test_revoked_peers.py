@@ -88,7 +88,6 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
         assert "certificate revoked: CN=Good" in zkd(*status, status=1)
 
 
-@pytest.mark.slow("repetitions")
 def test_the_shell_names_the_cause_and_a_missing_list_is_counted(tmp_path):
     top, port = root(tmp_path), free_port()
     stolen, late, unlisted = map(top.below, ("Stolen", "Late", "Unlisted"))
@@ -108,7 +107,6 @@ def test_the_shell_names_the_cause_and_a_missing_list_is_counted(tmp_path):
             assert bool(re.search(rb"list_misses_total\t[1-9]", mntr)) == (ca is unlisted)
 
 
-@pytest.mark.slow("repetitions")
 def test_members_refuse_a_revoked_anchor_on_both_ports(tmp_path):
     top, trusted = root(tmp_path), tmp_path / "trusted.pem"
     good, stolen = top.below("Good"), top.below("Stolen")
@@ -139,7 +137,6 @@ def test_the_checks_report_a_missing_and_an_expiring_list(tmp_path, command):
     assert_facts(zkd(command, "check", file, "--json"), "expires_soon", "CN=Test CA")
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_flaws_that_java_accepts_cause_no_python_warning(tmp_path):
     ca, own, port = Authority(tmp_path), tmp_path / "own.pem", free_port()

@@ -147,7 +147,6 @@ def test_a_new_user_gets_in_without_a_restart(server: Server, users_file: Path) 
     assert server.client(sasl_options=by_digest("new", "pass")).exists("/") is not None
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "enforced",
     [
@@ -214,7 +213,6 @@ def realm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Realm]:
         yield running
 
 
-@pytest.mark.slow("repetitions")
 def test_kerberos(realm: Realm, users_file: Path, wired: Wired) -> None:
     """By a ticket, and on the same port by a password."""
     settings = {
@@ -255,7 +253,6 @@ def test_the_shell(realm: Realm, users_file: Path) -> None:
             assert f"sasl: eve@{kerberos.REALM}" in whoami("sasl:")
 
 
-@pytest.mark.slow("repetitions")
 def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_file: Path) -> None:
     with testing.server({"sasl.users": users_file, "sessionRequireClientSASLAuth": True}) as server:
         client = zkclient.Client(server.hosts, auth=[("sasl", "ann:guess")])
@@ -301,7 +298,6 @@ def test_the_java_client(realm: Realm, users_file: Path, tmp_path: Path, mechani
         assert "Created /mine" in done.stdout + done.stderr
 
 
-@pytest.mark.slow("repetitions")
 def test_a_key_table_that_is_not_there_stops_the_start(realm: Realm) -> None:
-    with pytest.raises(ServerFailed, match="code: no_credentials"):
+    with pytest.raises(ServerFailed, match=r"(?s)/missing.*sasl\.keytab.*code: plugin_unusable"):
         testing.server({"sasl.keytab": realm.folder / "missing"}).__enter__()

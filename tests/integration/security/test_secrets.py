@@ -120,7 +120,6 @@ def test_no_output_has_a_secret(tmp_path: Path) -> None:
     assert outputs[str(tmp_path / "title")]
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("option", [["-a", f"digest:u:{PLANTED}"], [f"--auth=digest:{PLANTED}"]])
 def test_a_command_takes_its_login_out_of_its_title(option: list[str]) -> None:
     command = [

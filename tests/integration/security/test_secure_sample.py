@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.harness.admin import ask_all
 from tests.harness.certificates import Authority
 from tests.harness.secured import TlsServer, is_cut_off
@@ -45,7 +43,6 @@ def test_only_clients_with_a_certificate_get_in(tmp_path: Path) -> None:
         ]
 
 
-@pytest.mark.slow("repetitions")
 def test_no_user_of_the_machine_gets_the_tree_by_http(tmp_path: Path) -> None:
     """`/` is open to the world, which here means the clients with a certificate: so nobody does
     even if an operator switches snapshots and restores on again."""

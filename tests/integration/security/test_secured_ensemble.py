@@ -23,7 +23,7 @@ from tests.harness.secured import is_cut_off, secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 
-pytestmark = pytest.mark.slow("access")
+pytestmark = pytest.mark.suite("security")
 
 PAGE = (ROOT / "docs" / "secure-ensemble.md").read_text()
 SERVERS = "zk1:2281,zk2:2281,zk3:2281"
@@ -159,7 +159,6 @@ def test_applications_that_set_no_acl_are_separated(log_in, name, other_name):
         owner.create("/top-level")
 
 
-@pytest.mark.slow("repetitions")
 def test_only_the_certificate_of_prometheus_gets_names_without_a_login(ensemble):
     def context(certificate):
         made = ssl.create_default_context(cafile=ensemble.directory / "ca.pem")
@@ -199,7 +198,6 @@ def test_an_application_gets_no_view_of_an_operator(ensemble):
         assert b"not executed" not in words(certificate)
 
 
-@pytest.mark.slow("repetitions")
 def test_the_java_client_connects(ensemble):
     done = subprocess.run(
         ["sh", "-c", example("sh", "java", ensemble)],
@@ -214,7 +212,6 @@ def test_the_java_client_connects(ensemble):
     assert ensemble.run("shell", "get", "/app/from-java", user="app") == "hello\n"
 
 
-@pytest.mark.slow("repetitions")
 def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     pid, config = ensemble.pid(1), ensemble.config(1).read_text()
     zkd("ensemble", "create", ensemble.directory, "--user", "billing")
@@ -237,7 +234,6 @@ def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     assert "Insufficient" in ensemble.run(*at_one, "ls", "/app", user="billing", status=1)
 
 
-@pytest.mark.slow("repetitions")
 def test_prometheus_scrapes_all_members_with_the_written_configuration(ensemble, prometheus):
     def scraped():
         found = prometheus.query('znode_count{job="zkd", ensemble="main"}')

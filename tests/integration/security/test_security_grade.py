@@ -97,10 +97,10 @@ def planted(kind: Kind, folder: Path) -> Iterator[tuple[Guarded, Leaks]]:
         yield servers, lambda: stranger.probe(ports, servers.context(), urls)
 
 
-@pytest.mark.slow("access")
+@pytest.mark.suite("security")
 @pytest.mark.parametrize(
     "name",
-    [*CLOSED, *(pytest.param(name, marks=pytest.mark.slow("access")) for name in MORE_CLOSED)],
+    [*CLOSED, *(pytest.param(name, marks=pytest.mark.suite("security")) for name in MORE_CLOSED)],
 )
 def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
     kind = (CLOSED | MORE_CLOSED)[name]
@@ -122,7 +122,7 @@ def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
             assert b"whitelist" not in answer, "status, ensemble and doctor need these words"
 
 
-@pytest.mark.slow("access")
+@pytest.mark.suite("security")
 def test_the_probe_finds_the_plants_of_an_open_server(tmp_path: Path) -> None:
     with planted(Kind("digest", PLAIN | {"4lw.commands.whitelist": "*"}), tmp_path) as (
         servers,
@@ -145,7 +145,7 @@ def test_the_probe_finds_the_plants_of_an_open_server(tmp_path: Path) -> None:
         until(complete, why=lambda: found)
 
 
-@pytest.mark.slow("access")
+@pytest.mark.suite("security")
 @pytest.mark.parametrize("name", LEAKING)
 def test_each_key_that_opens_a_port_lowers_the_grade(tmp_path: Path, name: str) -> None:
     kind, protocol = LEAKING[name]

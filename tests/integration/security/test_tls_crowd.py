@@ -182,7 +182,7 @@ async def return_at_once(clients: list[Client]) -> None:
         await reading
 
 
-@pytest.mark.slow("crowds")
+@pytest.mark.suite("scale")
 @pytest.mark.parametrize(
     ("kinds", "count", "timeout_s", "client_auth"),
     [("", 1_000, 4, "need"), ("", 1_000, 4, "none"), ("ZZZ", 10_000, 30, "need")],
@@ -255,7 +255,7 @@ def lock_kept_s(server: Server, context: ssl.SSLContext) -> float:
     return kept_s
 
 
-@pytest.mark.slow("crowds")
+@pytest.mark.suite("scale")
 @pytest.mark.parametrize(("kinds", "client_auth"), [("", "need"), ("", "none"), ("ZZZ", "need")])
 def test_a_stranger_neither_shuts_clients_out_nor_prolongs_a_lock(
     tmp_path: Path, kinds: str, client_auth: str
@@ -272,8 +272,8 @@ def test_a_stranger_neither_shuts_clients_out_nor_prolongs_a_lock(
 @pytest.mark.parametrize(
     "kinds",
     [
-        pytest.param("ZZZ", marks=pytest.mark.slow("crowds")),
-        pytest.param("ZAA", marks=pytest.mark.slow("ensembles")),
+        pytest.param("ZZZ", marks=pytest.mark.suite("scale")),
+        pytest.param("ZAA", marks=pytest.mark.suite("ensembles")),
     ],
 )
 def test_a_crowd_with_certificates_prolongs_a_lock_but_not_for_ever(

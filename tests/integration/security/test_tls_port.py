@@ -62,14 +62,12 @@ def test_a_client_is_known_by_its_certificate(server: TlsServer) -> None:
             root.delete("/x509")
 
 
-@pytest.mark.slow("repetitions")
 def test_the_shell_over_tls(server: TlsServer) -> None:
     files = ["--ca", str(server.ca.trusted), "--cert", str(server.client_file)]
     done = zkd_process("shell", "-s", server.hosts, *files, "whoami", status=None, timeout=60)
     assert "x509: CN=client,O=zkd" in done.stdout, done.stderr
 
 
-@pytest.mark.slow("repetitions")
 def test_a_subtree_over_tls(server: TlsServer, tmp_path: Path) -> None:
     """Many small answers share a record of TLS, and large ones need many records."""
     with server.client() as client:
@@ -164,7 +162,6 @@ def test_who_does_not_get_in_is_told_why_in_the_log(server: TlsServer, tmp_path:
     assert server.metrics()["zk_outstanding_tls_handshake"] == "0"
 
 
-@pytest.mark.slow("repetitions")
 def test_new_certificates_cost_no_connection(server: TlsServer) -> None:
     """They are changed while clients are at work: those go on, whoever comes sees the new one."""
     with server.client() as client:
@@ -205,7 +202,6 @@ def _shown(server: TlsServer) -> bytes | None:
         return connection.getpeercert(binary_form=True)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_restarted_front_end_takes_over(server: TlsServer) -> None:
     with server.client() as client:
         client.create("/again", ephemeral=True)
@@ -214,7 +210,6 @@ def test_a_restarted_front_end_takes_over(server: TlsServer) -> None:
         assert client.retry(client.exists, "/again")
 
 
-@pytest.mark.slow("repetitions")
 def test_limits_of_handshakes_and_names_of_clients(tmp_path: Path) -> None:
     options: dict[str, object] = {
         "netty__server__outstandingHandshake__limit": "2",

@@ -82,7 +82,6 @@ def test_commands_for_the_original_reach_it(original: Server, copy: Path, tmp_pa
     )
 
 
-@pytest.mark.slow("repetitions")
 def test_a_server_on_the_copy_leaves_the_original_alone(
     original: Server, copy: Path, tmp_path: Path
 ) -> None:

@@ -186,7 +186,6 @@ def test_undamaged_files_are_sound_and_everything_is_there(image: Image, run_zkd
     assert contents(data) == image.expected(image.last)
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("part", [0.5, 1.0], ids=["middle", "end"])
 def test_a_bit_flipped_in_the_logs_wal(image: Image, run_zkd: RunZkd, part: float) -> None:
     data = image.copy()
@@ -403,7 +402,6 @@ def test_without_its_mark_a_log_is_taken_as_it_is_and_that_is_said(image: Image)
     assert "transactions.mark" in log[0]
 
 
-@pytest.mark.slow("repetitions")
 def test_a_tree_without_its_log_is_not_hidden_by_a_new_one(image: Image, run_zkd: RunZkd) -> None:
     data = image.copy()
     for path in data.glob("transactions.*"):

@@ -119,7 +119,6 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-@pytest.mark.slow("repetitions")
 def test_storage_that_cannot_start_again_is_waited_for_while_reads_go_on(folder: Path) -> None:
     settings = {**SETTINGS, "dataDir": str(folder), "flush.interval": "1h"}
     with testing.server(settings) as server:

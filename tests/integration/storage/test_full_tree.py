@@ -21,7 +21,6 @@ from tests.harness.errors import assert_facts
 from tests.harness.process_tree import still
 from tests.harness.releases import unpack_sources
 from tests.harness.servers import later_states
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, metric
 from tests.integration.conftest import RunZkd
@@ -94,8 +93,8 @@ def test_deleteall_copes_with_the_limits_of_requests(zookeeper: Server, run_zkd:
     assert not client.exists("/app")
 
 
-@pytest.mark.parametrize("observers", [0, slow(1)])
-@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("observers", [0, 1])
+@pytest.mark.suite("ensembles")
 def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: RunZkd) -> None:
     sizes = [SMALL_MIB + 12] * (3 + observers)
     with on_volumes(Ensemble(3, observers), *sizes) as ensemble:
@@ -153,7 +152,7 @@ def test_growth_since_the_last_flush_counts_against_the_room(
             server.kill("supervisor")
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 def test_a_leader_that_alone_lacks_room_hands_over() -> None:
     with on_volumes(Ensemble(3), 400, 400, 400) as ensemble:
         leader = ensemble.leader()
@@ -166,7 +165,7 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
         ensemble.all_serve()
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.suite("ensembles")
 @pytest.mark.apache
 def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Path) -> None:
     ensemble, old = (
@@ -192,7 +191,7 @@ def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Pat
         assert servers[1].log.read_text().count("member.serving") == 1
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("size", [1_000_000, 2100, 50])
 def test_deleteall_ends_a_leak_that_has_filled_all_volumes(

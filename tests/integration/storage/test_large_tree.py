@@ -1,19 +1,20 @@
 """A start costs what was not flushed, not the tree: a server with a large tree is ready as soon as
 one with none.
 
-200,000 znodes in `make test`; ten million by the suite `large` (marked slow). What it took is
-printed.
+What it took is printed. Nor does the tree have to fit in memory.
 """
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.harness import wire
+from tests.harness import servers, wire
 from tests.harness.data_files import fill
 from tests.harness.waiting import quickest
 from tests.harness.wire import RAW_STAT
@@ -65,11 +66,31 @@ def started_s(server: Server, path: str) -> float:
     return took_s
 
 
-@pytest.mark.slow("repetitions")
 def test_two_hundred_thousand_znodes_are_no_reason_to_wait(tmp_path: Path) -> None:
     start(tmp_path, 200_000)
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 def test_ten_million_znodes_are_no_reason_to_wait(tmp_path: Path) -> None:
     start(tmp_path, 10_000_000)
+
+
+def test_a_tree_of_twice_the_memory_is_served() -> None:
+    budget, size = 256 << 20, 500_000
+    paths = [f"/n{number:04}" for number in range(2 * budget // size)]
+
+    def value(path: str) -> bytes:
+        return random.Random(path).randbytes(size)
+
+    def rows() -> Iterator[NodeRow]:
+        yield from nodes(0)
+        stat = RAW_STAT.pack(1, 1, 1, 1, 0, 0, 0, 0, size, 0, 1)
+        yield from ((path, value(path), stat, None) for path in paths)
+
+    with closing(servers.Server({"frontends": 1})) as server:
+        fill(server.data_dir, rows())
+        with server.budget(budget) as memory, server, wire.Client(server.port) as client:
+            for path in paths:
+                assert client.call(wire.GET_DATA, wire.watched(path))[1][4:].startswith(value(path))
+            client.ask(wire.SET_DATA, wire.set_data(paths[0], b"changed", -1))
+            assert not memory.excess()

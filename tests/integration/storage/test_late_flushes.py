@@ -59,7 +59,6 @@ def test_a_killed_member_has_what_it_had_committed(run_zkd: RunZkd) -> None:
 
 
 @pytest.mark.parametrize("holder", ["frontend", "peer"])
-@pytest.mark.slow("repetitions")
 def test_writes_that_wait_for_memory_cause_a_flush(holder: str) -> None:
     """A changed znode pins its old data in a front-end, and its old ACL in the peer. Storage counts
     neither, so it would wait for over 10 s."""

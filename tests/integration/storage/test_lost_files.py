@@ -71,7 +71,6 @@ def lines(server: Server, *events: str) -> list[str]:
     ]
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "act",
     [

@@ -64,7 +64,6 @@ def test_a_snapshot_of_the_first_version_is_restored(tmp_path: Path) -> None:
         assert tree_of(server) == expected(seen)
 
 
-@pytest.mark.slow("repetitions")
 def test_a_long_migration_tells_how_far_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

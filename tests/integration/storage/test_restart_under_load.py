@@ -90,14 +90,14 @@ def restart(victim: Server, servers: Sequence[Server], case: Case, file: Path) -
     return took_s
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 @pytest.mark.parametrize("load", LOADS)
 def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(load, tmp_path: Path) -> None:
     with Server(SETTINGS) as server:
         assert restart(server, [server], LOADS[load], tmp_path / "acked") <= SERVES_WITHIN_S
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 @pytest.mark.parametrize("load", LOADS)
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_a_member_serves_within_5_s_after_kill_9_under_full_load(

@@ -34,7 +34,6 @@ from zkd.storage.treefile.reader import open_tree
 MB = 1 << 20
 VOLUME_MB = 200
 IN_FLIGHT = 16
-slow = pytest.mark.slow("ensembles")
 
 
 @pytest.fixture
@@ -87,7 +86,7 @@ def tree_bytes(data: Path) -> int:
     return sum(path.stat().st_size for path in data.glob("tree-*"))
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
     port = ensemble.servers[ensemble.leader()].port
     create(port, 300, 0)
@@ -100,7 +99,7 @@ def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
         assert 1 <= log.count("disk.reclaimed") <= 4
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_a_member_joins_although_the_log_holds_only_seconds_of_writes(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     late, port = leader % 3 + 1, ensemble.servers[leader].port
@@ -121,7 +120,7 @@ def test_a_member_joins_although_the_log_holds_only_seconds_of_writes(ensemble: 
     assert ensemble.servers[late].log.read_text().count("by=SNAP") <= 2
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_a_burst_of_overwrites_fits_beside_a_large_tree(ensemble: Ensemble) -> None:
     """The followers' disks stall, so that the leader can commit and purge nothing."""
     leader = ensemble.servers[ensemble.leader()]
@@ -146,7 +145,7 @@ def test_a_burst_of_overwrites_fits_beside_a_large_tree(ensemble: Ensemble) -> N
         assert "log.full" not in server.log.read_text()
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_the_tree_files_return_the_space_of_deleted_znodes(ensemble: Ensemble) -> None:
     port = ensemble.servers[1].port
     create(port, 1100, 100_000)
@@ -156,7 +155,7 @@ def test_the_tree_files_return_the_space_of_deleted_znodes(ensemble: Ensemble) -
     assert "/n1099" in ensemble.alike(set())
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_a_member_without_room_for_a_snapshot_says_what_to_do(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     port, member = ensemble.servers[leader].port, ensemble.servers[leader % 3 + 1]
@@ -173,7 +172,7 @@ def test_a_member_without_room_for_a_snapshot_says_what_to_do(ensemble: Ensemble
     assert "/n1099" in ensemble.alike(set())
 
 
-@slow
+@pytest.mark.suite("scale")
 def test_writes_wait_while_a_reader_pins_the_wal_of_a_large_tree(data: Path) -> None:
     with closing(Server({"dataDir": data})) as server:
         server.start()
@@ -186,7 +185,7 @@ def test_writes_wait_while_a_reader_pins_the_wal_of_a_large_tree(data: Path) -> 
         assert "log.full" not in server.log.read_text()
 
 
-@slow
+@pytest.mark.suite("scale")
 @pytest.mark.skipif(lacks_history(), reason="the history lacks release 1.1.0")
 @pytest.mark.parametrize(("count", "size"), [(10, 100_000), (10, 3000), (20_000, 20_000)])
 def test_a_volume_that_release_1_1_has_filled_serves_again_and_rolls_back(

@@ -89,7 +89,6 @@ def test_the_tree_is_written_by_count_and_by_size(settings: Mapping[str, str]) -
         client.close()
 
 
-@pytest.mark.slow("repetitions")
 def test_log_and_tree_on_two_volumes(tmp_path: Path) -> None:
     """Each alone is of no use, and that is said."""
     log_dir = tmp_path / "log"
@@ -133,7 +132,6 @@ def test_commands_need_no_more_than_the_data_folder(tmp_path: Path) -> None:
         assert not (server.data_dir / "transactions.db").exists()
 
 
-@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("key", ["datadir.autocreate", "db.autocreate"])
 def test_a_missing_folder_or_database_is_not_made_if_so_configured(
     tmp_path: Path, key: str
@@ -150,7 +148,6 @@ def test_a_missing_folder_or_database_is_not_made_if_so_configured(
         created(server, "/n").close()
 
 
-@pytest.mark.slow("repetitions")
 def test_recovery_tells_how_far_it_is(tmp_path: Path) -> None:
     """In percent and with the time that it still takes."""
     with Server({**ONE, "flush.interval": "1h", "snapCount": "1000000"}) as server:

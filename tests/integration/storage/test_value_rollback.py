@@ -19,7 +19,7 @@ from zkd.storage.files import value_files
 from zkd.storage.formats import LOGS
 
 pytestmark = [
-    pytest.mark.slow("ensembles"),
+    pytest.mark.suite("compatibility"),
     pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 

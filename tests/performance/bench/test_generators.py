@@ -23,7 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.cli import bench
 from zkd.ops.client import load as benchload
 
-pytestmark = pytest.mark.slow("repetitions")
+pytestmark = pytest.mark.suite("scale")
 
 SECONDS = (0.2, 1.0, 5.0)
 """So long is measured; the first will do, unless the machine stands still just then."""
@@ -57,7 +57,7 @@ def zkbench(port: int, workload: str, seconds: float = SECONDS[0], size: int = 1
 
 
 @needs_compiler
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_concurrent_builds_link_zkbench_once(tmp_path, monkeypatch) -> None:
     """A second linker would replace the program while the first caller runs it."""
     for source in (generator.FOLDER / "Makefile", *generator.FOLDER.glob("*.[ch]")):

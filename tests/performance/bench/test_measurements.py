@@ -31,7 +31,7 @@ def test_members_wait_in_parallel_but_all_use_cpu_time():
     assert floor.path(costs, floor.ROW, 100, 8, members=3) == Cost(1122, 3350, 3350, 3350)
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_a_server_is_weighed_with_and_without_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idle_memory, "QUIET_S", 0.0)
     with servers.running("zkd", servers.zkd_command(), {"frontends": "1"}) as contender:
@@ -39,7 +39,7 @@ def test_a_server_is_weighed_with_and_without_clients(monkeypatch: pytest.Monkey
         assert all(weight > 1 << 20 for weight in idle_memory.weigh(contender, 50))
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_each_disturbance_of_one_front_end_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disturbance, "TREE", 500)
     monkeypatch.setattr(disturbance, "REPEATS", 1)
@@ -64,7 +64,7 @@ def test_the_medians_of_the_parts() -> None:
     assert parts.medians(lines) == {"a": 2, "b": 5}
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_a_server_notes_the_parts_of_its_writes_and_cold_reads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from tests.performance.bench import clickhouse, generator, mixes
 from tests.performance.bench.generator import Case, Timing
 from zkd import testing
 
-pytestmark = pytest.mark.slow("repetitions")
+pytestmark = pytest.mark.suite("scale")
 
 
 @pytest.fixture(scope="module")

@@ -215,7 +215,7 @@ def test_the_timers_of_an_idle_server_are_not_deferred_work():
     assert rounds.charged(loaded(1000), server, 0.0, 2.0).deferred_cpu_s == 0
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):
     build()
     monkeypatch.setattr(warmth, "CASE", warmth.Rule(span=0, min_s=0, max_s=0))
@@ -267,7 +267,7 @@ def test_a_slower_server_and_a_client_that_waits_are_misses() -> None:
     ]
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_all_znodes_are_created_and_deleted() -> None:
     build()
     with servers.running("zkd", servers.zkd_command(), {"frontends": "1"}) as server:
@@ -307,7 +307,7 @@ def test_what_grows_with_the_tree_is_a_miss() -> None:
     )
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("scale")
 def test_the_generator_takes_the_trees_for_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """It checks every value that it reads."""
     build()

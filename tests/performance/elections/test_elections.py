@@ -1,10 +1,9 @@
-"""A short form of the suite `elections`, and the proof that it finds faults on real servers."""
+"""A short form of this package's program, and the proof that it finds faults on real servers."""
 
 import pytest
 
 from tests.harness import wire
 from tests.harness.servers import folder_for
-from tests.harness.variants import slow
 from tests.performance.elections.crowd import TOP, Shape
 from tests.performance.elections.faults import KINDS, Kind
 from tests.performance.elections.trial import connect, table, trial
@@ -22,10 +21,8 @@ def running():
         yield running
 
 
-@pytest.mark.slow("repetitions")
-@pytest.mark.parametrize(
-    "name", ["handover", "kill", "remove", slow("leader-storage"), slow("follower-peer")]
-)
+@pytest.mark.suite("ensembles")
+@pytest.mark.parametrize("name", ["handover", "kill", "remove", "leader-storage", "follower-peer"])
 def test_clients_of_surviving_servers_notice_nothing(running, name):
     done = running.play(KINDS[name])
     assert not done.faults, "\n".join([*done.details, running.members.tails()])
@@ -34,7 +31,7 @@ def test_clients_of_surviving_servers_notice_nothing(running, name):
     assert done.writes >= 9
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_planted_duplicates_are_found(running):
     async def plant(scene):
         with connect(scene.members, scene.target) as client:
@@ -44,7 +41,7 @@ def test_planted_duplicates_are_found(running):
     assert running.play(Kind("planted", plant)).faults == {"Writes twice": 2}
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("ensembles")
 def test_without_the_wait_every_client_notices_a_handover():
     with (
         folder_for("elections") as directory,

@@ -17,6 +17,7 @@ from tests.compatibility.applications import stage
 from tests.harness import apache, wire
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.network import Network
+from tests.harness.waiting import until
 from tests.performance.elections import faults, judge
 from tests.performance.elections.crowd import TOP, Crowd, Shape, crowd, install
 from tests.performance.elections.faults import KINDS, Kind, Scene
@@ -87,7 +88,7 @@ class Trial:
         self.crowd = clients
         self.plans = plans
         self.chance = random.Random(seed)
-        self._begin_anew()
+        until(self._have_latches_leaders, why="a leader for each latch")
 
     def play(self, kind: Kind) -> Round:
         """Let the clients write through one fault and the recovery, and judge their reports."""
@@ -127,6 +128,12 @@ class Trial:
         self.crowd.tell("write")
         self._served()
         self._reports, self._tree = self.crowd.reports(), self._take_tree()
+
+    def _have_latches_leaders(self) -> bool:
+        """Curator takes a latch some time after its client has connected."""
+        self._begin_anew()
+        led = {plan.latch for plan in self.plans if self._reports[plan.path].leads}
+        return led >= {plan.latch for plan in self.plans if plan.library == "curator"}
 
     def _leader(self) -> int:
         """The leader. If zkd leads a mixed ensemble, it is first replaced."""

@@ -1,4 +1,4 @@
-"""Installs zkd with pip into other Pythons, and uses it there: the suite `pythons`.
+"""Installs zkd with pip into other Pythons, and uses it there.
 
 Each Python gets a new environment with the committed sources, and runs serving.py and commands.py.
 ZKD_COMPILE=0 in the environment installs plain Python. --debian needs root and debootstrap.

@@ -1,4 +1,4 @@
-"""Installs zkd as users do, on fresh Debians, and serves: the suite `installs`.
+"""Installs zkd as users do, on fresh Debians, and serves.
 
 On each Debian first without a C compiler, then with one; from the sdist, from a git URL and from a
 wheel, each into a new environment, with the newest versions of all that zkd needs. What was

@@ -17,7 +17,6 @@ from zkd.config import keys
 from zkd.ops.container import files, variables
 
 pytestmark = [
-    pytest.mark.slow("packages"),
     pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm"),
 ]
 PARENT = """

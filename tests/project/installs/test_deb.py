@@ -24,7 +24,6 @@ from tests.project.systemd.machine import ROOT, Machine, machine, missing
 from zkd import __version__
 
 pytestmark = [
-    pytest.mark.slow("packages"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
     pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
 ]

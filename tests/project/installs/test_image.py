@@ -19,7 +19,6 @@ from tests.project.installs.containers import WITHIN_S, Container, Image, build,
 from tests.project.installs.kubelet import Kubelet
 
 pytestmark = [
-    pytest.mark.slow("packages"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 Run = Callable[..., Container]

@@ -22,7 +22,6 @@ from tests.project.installs.run import ROOT
 
 TOOLS = ("etcd", "kube-apiserver", "kubectl", "helm", "openssl")
 pytestmark = [
-    pytest.mark.slow("packages"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
     pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=f"needs {TOOLS}"),
 ]

@@ -21,7 +21,6 @@ from tests.project.systemd.pages import follow_steps, steps
 
 MISSING = missing() or apache.missing()
 pytestmark = [
-    pytest.mark.slow("migrations"),
     pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
     pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
 ]

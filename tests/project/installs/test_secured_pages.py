@@ -21,7 +21,6 @@ from tests.project.systemd.pages import State, Step, follow_steps, steps
 
 MISSING = missing()
 pytestmark = [
-    pytest.mark.slow("secured-pages"),
     pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
     pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
 ]

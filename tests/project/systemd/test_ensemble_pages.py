@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 from tests.project.systemd.machine import ROOT
 from tests.project.systemd.pages import follow_here, no_room, steps
 
@@ -51,14 +51,14 @@ set +e
 """
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_commands_for_one_server(tmp_path: Path) -> None:
     every = steps(ROOT / "docs" / "commands.md")
     chosen = [step for step in every if not step.section.startswith("zkd ensemble")]
     follow_here("commands.md", tmp_path, chosen=chosen)
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_commands(tmp_path: Path) -> None:
     states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER}
     follow_here("commands.md", tmp_path, states=states)
@@ -83,8 +83,8 @@ $ zkd ensemble zk1,zk2,zk3
 """
 
 
-@pytest.mark.slow("runbooks")
-@pytest.mark.parametrize("moved", [(3,), slow((1, 2, 3), suite="runbooks")], ids=["one", "each"])
+@pytest.mark.suite("operation")
+@pytest.mark.parametrize("moved", [(3,), in_suite("operation", (1, 2, 3))], ids=["one", "each"])
 def test_the_others_find_a_member_at_its_new_address(
     tmp_path: Path, moved: tuple[int, ...]
 ) -> None:
@@ -131,13 +131,13 @@ DISASTER = "Disaster recovery"
 RESTORE_STEPS = list(steps(ROOT / "docs" / "restore.md"))
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_restore(tmp_path: Path) -> None:
     chosen = [step for step in RESTORE_STEPS if step.section != DISASTER]
     follow_here("restore.md", tmp_path, before=BACKED_UP, chosen=chosen)
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_disaster_recovery(tmp_path: Path) -> None:
     chosen = [step for step in RESTORE_STEPS if step.section == DISASTER]
     follow_here("restore.md", tmp_path, states={DISASTER: LOST_ENSEMBLE}, chosen=chosen)
@@ -176,6 +176,6 @@ zkd status -s zk1,zk2,zk3,zk4,zk5 --wait 120
 """
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_regions(tmp_path: Path) -> None:
     follow_here("regions.md", tmp_path, TWO_REGIONS)

@@ -44,7 +44,6 @@ def newcomer(booted: Machine) -> dict[str, str]:
     }
 
 
-@pytest.mark.slow("runbooks")
 def test_getting_started(booted: Machine) -> None:
     follow("getting-started.md", booted, newcomer(booted))
 
@@ -63,7 +62,7 @@ def ensemble(booted: Machine) -> None:
     build(booted)
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_operations(booted: Machine) -> None:
     environment = newcomer(booted)
     environment["PATH"] = f"/usr/local/bin:{environment['PATH']}"
@@ -96,7 +95,7 @@ STATES = {"Replace a member": "ssh zk3 systemctl stop zkd; rm -r /srv/zk3/*"}
 
 
 @pytest.mark.parametrize("by_files", [False, True], ids=["reconfig", "files"])
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_ensembles(by_files: bool, booted: Machine) -> None:
     """The section for ensembles without `reconfigEnabled` gets an ensemble of its own."""
     others = (one for one in steps(ROOT / "docs" / PAGE) if one.section != GROWING)
@@ -106,7 +105,7 @@ def test_ensembles(by_files: bool, booted: Machine) -> None:
     follow_steps(PAGE, chosen, booted, environment, {} if by_files else STATES)
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_from_one_server_to_three_and_back(booted: Machine) -> None:
     section = [one for one in steps(ROOT / "docs" / PAGE) if one.section == GROWING]
     back = next(at for at, one in enumerate(section) if "s/$/:observer/" in one.command)
@@ -138,7 +137,7 @@ zkd ensemble create /root/main zk1 --user app --set frontends=1
 """
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_the_service_and_a_background_process_run_as_the_user_zkd(booted: Machine) -> None:
     booted.run(AS_PIP_INSTALLS)
     said = booted.told("zkd ensemble install /root/main/zk1")

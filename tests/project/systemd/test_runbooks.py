@@ -12,7 +12,7 @@ from tests.project.systemd.pages import follow, follow_steps, steps
 from tests.project.systemd.site import build
 
 pytestmark = [
-    pytest.mark.slow("runbooks"),
+    pytest.mark.suite("operation"),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 

@@ -68,7 +68,7 @@ def test_a_reload_changes_a_limit(booted: Machine, zkd: str) -> None:
     assert property_of(booted, zkd, "MainPID") == first
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> None:
     booted.run(f"echo tickTime=soon >> /etc/zkd/zoo.cfg; ! systemctl reload {zkd}")
     booted.until(f"journalctl -u {zkd} -o cat | grep '^zkd: '", "tickTime")
@@ -78,7 +78,7 @@ def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> Non
     until(lambda: "reload" not in booted.told("zkd status --json"))
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_a_unit_gives_up_only_for_a_fault_in_the_configuration(booted: Machine, zkd: str) -> None:
     lines = ["dataDir=/var/lib/zkd/again", "clientPort=2186", "admin.enableServer=false"]
     service = install(booted, "/etc/zkd/again.cfg", *lines)
@@ -96,7 +96,7 @@ def test_a_unit_gives_up_only_for_a_fault_in_the_configuration(booted: Machine, 
     booted.run(f"systemctl disable --now {service} zkd-snapshot@again.timer")
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_a_member_without_a_leader_does_not_claim_to_serve(booted: Machine) -> None:
     lines = ["dataDir=/var/lib/zkd/lone", "clientPort=2187", "admin.enableServer=false"]
     lines += ["initLimit=5", "syncLimit=2"]
@@ -107,7 +107,7 @@ def test_a_member_without_a_leader_does_not_claim_to_serve(booted: Machine) -> N
     booted.run(f"systemctl disable --now {service} zkd-snapshot@lone.timer")
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 @pytest.mark.parametrize("group", ["adm", "zkd"])
 def test_the_log_keeps_its_group_at_a_rotation(booted: Machine, group: str) -> None:
     log = f"/var/log/zkd/{group}.log"
@@ -152,7 +152,7 @@ def test_a_restart_keeps_sessions(booted: Machine, zkd: str) -> None:
     pytest.fail(f"no restart of three was in order:\n{log}")
 
 
-@pytest.mark.slow("repetitions")
+@pytest.mark.suite("operation")
 def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) -> None:
     booted.run(f"systemctl kill --kill-whom=main -s KILL {zkd}")
     booted.until(f"systemctl show --value -p NRestarts {zkd}", "1")
@@ -170,7 +170,7 @@ def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) 
     assert "yes" in booted.told("zkd shell get /kept")
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine) -> None:
     east = install(booted, "/etc/zkd/east.cfg", "dataDir=/var/lib/zkd/east", "clientPort=2182")
     west = install(booted, "/srv/zk/west.cfg", "dataDir=/srv/zk/data", "clientPort=2183")
@@ -190,7 +190,7 @@ def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine)
     assert booted.told("systemctl --failed --no-legend") == ""
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     """The server is a member, which the continuous backup has to ask also after its restart."""
 
@@ -214,7 +214,7 @@ def test_backups_run_in_their_closed_units(booted: Machine) -> None:
     booted.run(f"systemctl disable --now {service} zkd-backup-follow@kept")
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_the_units_work_beside_root_and_after_a_new_destination(booted: Machine) -> None:
     config = "/etc/zkd/late.cfg"
     lines = ["dataDir=/var/lib/zkd/late", "clientPort=2185", "admin.enableServer=false"]

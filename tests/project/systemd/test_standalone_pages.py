@@ -32,13 +32,13 @@ id zkd || echo zkd:x:64181:64181::/var/lib/zkd:/bin/false >> /etc/passwd{WITH_DA
 """The commands that prepare the state in which each page begins."""
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 @pytest.mark.parametrize("name", BEFORE)
 def test_page(name: str, tmp_path: Path) -> None:
     follow_here(f"{name}.md", tmp_path, BEFORE[name])
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_change_stream(tmp_path: Path) -> None:
     """The first stream of a server begins a moment after the server serves, and reports what came
     before as a gap. A reader of the page types more slowly than that."""
@@ -79,7 +79,7 @@ systemctl start zkd
 }
 
 
-@pytest.mark.slow("runbooks")
+@pytest.mark.suite("operation")
 def test_repair(tmp_path: Path) -> None:
     """The server's files are damaged as each section says."""
     follow_here("repair.md", tmp_path, RESTARTED, DAMAGE)

@@ -35,8 +35,6 @@ def test_what_moves_the_cursor_or_cannot_be_seen_is_escaped(text, shown):
     assert printable(text) == shown
 
 
-@pytest.mark.heavy
-@pytest.mark.slow("repetitions")
 def test_every_character_can_be_read_back_from_one_line():
     every = "".join(map(chr, range(sys.maxunicode + 1)))
     shown = printable(every)

@@ -27,7 +27,6 @@ def optional_names(source: str) -> Iterator[str]:
         yield from filter(OPTIONAL.fullmatch, names)
 
 
-@pytest.mark.heavy
 def test_no_module_uses_an_optional_name() -> None:
     sources = [*(ROOT / "zkd").rglob("*.py"), *(ROOT / "plugins").rglob("*.py")]
     assert len(sources) > 100

@@ -210,7 +210,7 @@ def test_the_pytest_plugin_is_cheap_to_load() -> None:
     assert "kazoo" not in modules
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_completion_offers_subcommands_and_shell_commands() -> None:
     def complete(words: str, count: int) -> list[str]:
         done = subprocess.run(

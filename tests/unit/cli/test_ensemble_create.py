@@ -26,7 +26,7 @@ from zkd.ops.diagnosis.config_check import loopback_findings
 from zkd.ops.ensemble.secured import installation, old_data, separation, texts
 from zkd.tree import acl
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

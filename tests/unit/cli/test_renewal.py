@@ -36,7 +36,7 @@ from zkd.tree.acl import WORLD_ALL
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.settings import TreeSettings
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 SESSION, TIMEOUT_MS = 0x77, 30_000
 OWN, OTHER = (EnsembleIdentity(digit * 16, settled=True) for digit in "ab")

@@ -164,7 +164,7 @@ def test_a_command_without_a_server_has_none_of_its_options() -> None:
 
 
 @pytest.mark.parametrize("name", WITH_A_SERVER)
-@pytest.mark.heavy
+@pytest.mark.system
 def test_the_exit_status_without_a_server(name, workstation, capsys) -> None:
     before = set(workstation.iterdir())
     with socket.socket() as refusing:
@@ -179,7 +179,7 @@ def test_the_exit_status_without_a_server(name, workstation, capsys) -> None:
     assert set(workstation.iterdir()) == before
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_refused_port_is_tried_until_the_timeout(workstation) -> None:
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
@@ -459,7 +459,7 @@ def test_every_file_parses_arguments_or_prints() -> None:
     assert [str(path) for path, tree in SOURCES.items() if not parses_or_prints(tree)] == []
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_no_file_does_the_work_of_the_library() -> None:
     own_files = {"shell_prompt.py": {"mkdir"}}  # the history of typed lines
     found = {path.name: work for path, tree in SOURCES.items() if (work := library_work(tree))}

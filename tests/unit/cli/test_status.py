@@ -242,7 +242,7 @@ def test_problems_keep_the_released_exit_statuses(
         ("no connection is left", ["no_answer"]),
     ],
 )
-@pytest.mark.heavy
+@pytest.mark.system
 def test_top_finds_the_problems_in_four_letter_words(
     state: str, codes: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:

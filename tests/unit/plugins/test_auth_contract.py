@@ -11,7 +11,7 @@ import pytest
 
 from zkd.testing import AuthCase, AuthProviderContract
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 SOUND = """
 import logging, random, time

@@ -27,7 +27,7 @@ from zkd.server.admin.exporters import ExporterRunner
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.render import families
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 DEADLINE_S = 20.0
 

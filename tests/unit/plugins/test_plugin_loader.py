@@ -150,7 +150,6 @@ def test_a_hook_that_is_wrong_raises_or_returns_rubbish_is_refused(
 
 
 @pytest.mark.parametrize("where", ["at import", "in the hook"])
-@pytest.mark.heavy
 def test_a_plugin_that_blocks_is_given_up(make_plugin: Any, where: str) -> None:
     block = "import time\nwhile True: time.sleep(0.01)"
     code = block if where == "at import" else hook("import time\n    while True: time.sleep(0.01)")

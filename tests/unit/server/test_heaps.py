@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 MEASURED = """
 from pathlib import Path

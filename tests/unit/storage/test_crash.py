@@ -18,7 +18,7 @@ from storage_model import dump, expected, open_engine
 from zkd.base.failpoints import NAMES
 from zkd.storage.repair.check import check
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]

@@ -168,7 +168,6 @@ def test_a_bit_flipped_in_the_trees_wal_loses_nothing(image: Image) -> None:
     assert found == {"whole"}, "the log has all that the WAL had"
 
 
-@pytest.mark.heavy
 def test_a_bit_flipped_in_the_trees_main_file_is_never_silent(image: Image) -> None:
     db = apsw.Connection(str(image.folder / "image" / TREE))
     db.execute("SELECT count(*) FROM node").fetchall()

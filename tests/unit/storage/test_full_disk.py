@@ -18,7 +18,7 @@ from zkd.storage.errors import LogFull
 from zkd.storage.repair.check import check
 from zkd.storage.treefile.reader import open_tree
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 MIB = 1 << 20
 SETTINGS = replace(

@@ -215,7 +215,7 @@ engine.close()
 @pytest.mark.parametrize(
     "point", ["generation.written", "generation.synced", "log.truncate", "generation.switched"]
 )
-@pytest.mark.heavy
+@pytest.mark.system
 def test_killed_in_the_middle_it_is_the_old_tree_or_the_new(tmp_path: Path, point: str) -> None:
     model = Model()
     engine: Engine = open_engine(tmp_path, SMALL)

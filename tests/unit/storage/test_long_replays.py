@@ -23,8 +23,6 @@ from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.state import TreeState
 
-pytestmark = pytest.mark.heavy
-
 MIB = 1 << 20
 MEMBER = replace(SMALL, commit_on_append=False, flush_bytes=2 * MIB, unflushed_bytes=6 * MIB)
 

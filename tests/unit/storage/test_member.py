@@ -180,7 +180,6 @@ def test_a_new_epoch_may_leave_a_gap_and_nothing_else(tmp_path: Path) -> None:
     ("count", "size"), [(LONG_REPLAY_TXNS, 0), (200, LONG_REPLAY_BYTES // 100)]
 )
 @pytest.mark.parametrize("is_requested", [False, True])
-@pytest.mark.heavy
 def test_a_long_replay_is_postponed(is_requested, count, size, tmp_path: Path) -> None:
     """The processes that clients wait for have the CPU first."""
     engine, model = open_engine(tmp_path, MEMBER), Model()

@@ -117,7 +117,7 @@ open_engine(Path(sys.argv[1]))
         ("migration.switched", True),
     ],
 )
-@pytest.mark.heavy
+@pytest.mark.system
 def test_killed_in_the_middle_it_begins_again_or_goes_on(
     tmp_path: Path, model: Model, point: str, new: bool
 ) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 from tests.harness.wire import RAW_STAT
 from zkd.base.jute.txn import HEADER
 from zkd.storage.database import PAGE_BYTES
@@ -99,7 +99,7 @@ def test_records_of_any_length_are_read(tmp_path: Path) -> None:
     assert content(copy) == content(tree)
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 def test_a_file_beyond_the_lock_page_at_one_gigabyte_is_copied(tmp_path: Path) -> None:
     tree = written(tmp_path, (node(f"/{number}", bytes(1 << 20)) for number in range(1030)))
     copy = copied(tree)
@@ -177,7 +177,7 @@ def test_a_wrong_index_or_structure_is_not_copied(tree: Path, damage: str) -> No
     assert copied(tree) is None
 
 
-@pytest.mark.parametrize("flips", [100, slow(1500)])
+@pytest.mark.parametrize("flips", [100, in_suite("faults", 1500)])
 def test_pages_pass_only_if_the_check_of_rows_finds_nothing(tree: Path, flips: int) -> None:
     intact, chance = tree.read_bytes(), random.Random(flips)
     heads = [page + at for page in range(0, len(intact), PAGE_BYTES) for at in range(20)]

@@ -39,7 +39,7 @@ from zkd.storage.treefile.generation import GenerationWriter
 MB = 1 << 20
 SETTINGS = StorageSettings(reserve_bytes=MB)
 sizes = st.integers(0, 4000).map(lambda number: number * MB)
-heavy = pytest.mark.heavy
+system = pytest.mark.system
 
 
 @given(sizes, sizes, sizes, sizes)
@@ -98,7 +98,7 @@ def assert_whole(folder, model):
     assert check(folder / "data", folder / "log") == []
 
 
-@heavy
+@system
 @pytest.mark.parametrize("purge", [True, False])
 def test_a_full_tree_takes_overwrites_and_a_restart(disk, purge):
     model, settings = Model(), replace(SETTINGS, purge=purge)
@@ -112,7 +112,7 @@ def test_a_full_tree_takes_overwrites_and_a_restart(disk, purge):
     assert_whole(disk, model)
 
 
-@heavy
+@system
 def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monkeypatch):
     monkeypatch.setattr(shrinking, "UNUSED_S", 0.1)
     model = Model()
@@ -127,7 +127,7 @@ def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monke
     assert_whole(disk, model)
 
 
-@heavy
+@system
 def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
     monkeypatch.setattr(writer, "CUT_WAIT_S", 60.0)
     model = Model()
@@ -142,7 +142,7 @@ def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
     assert_whole(disk, model)
 
 
-@heavy
+@system
 def test_a_wal_that_is_emptied_during_a_measurement_takes_no_room(disk, monkeypatch):
     model, meeting = Model(), threading.Barrier(2, timeout=30)
     cut_wal, statvfs = database.cut_wal, os.statvfs
@@ -172,7 +172,7 @@ def test_a_wal_that_is_emptied_during_a_measurement_takes_no_room(disk, monkeypa
         assert engine.room_bytes > room - MB
 
 
-@heavy
+@system
 def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatch):
     monkeypatch.setattr(recording, "MEASURE_S", 0.0)
     model = Model()
@@ -191,7 +191,7 @@ def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatc
         assert timeline.store.names() == []
 
 
-@heavy
+@system
 def test_a_copy_that_the_history_has_yet_to_give_up_takes_no_room(disk):
     history = FolderStore(disk / "data" / "history")
     history.path.mkdir(parents=True)
@@ -206,7 +206,7 @@ def test_a_copy_that_the_history_has_yet_to_give_up_takes_no_room(disk):
             assert engine.room_bytes > room - MB
 
 
-@heavy
+@system
 def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
     (tmp_path / "log").mkdir()
     model = Model()
@@ -216,7 +216,7 @@ def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
         assert engine.room_bytes > 16 * MB
 
 
-@heavy
+@system
 def test_another_program_displaces_the_log_then_the_history_then_old_snapshots(disk):
     data, model = disk / "data", Model()
     snapshots = [data / "snapshots" / f"snapshot.{zxid}.zkd" for zxid in range(1, 7)]
@@ -270,7 +270,7 @@ def test_a_tree_of_release_1_1_is_converted_at_the_start(tmp_path):
     assert_whole(tmp_path, model)
 
 
-@heavy
+@system
 def test_files_of_release_1_1_on_a_full_volume_serve_and_shrink(disk, tmp_path_factory):
     large, model = tmp_path_factory.mktemp("large"), Model()
     paths = [f"/n{number}" for number in range(140)]

@@ -125,7 +125,6 @@ def test_the_cache_stays_within_its_budget_and_keeps_what_is_used() -> None:
     assert base.looked_up.count("/n000") < 15
 
 
-@pytest.mark.heavy
 def test_no_look_up_has_to_free_very_many_nodes() -> None:
     """A generation of the cache that goes is 80,000 nodes in a real server: 10 ms at once."""
     state = TreeState(

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from tests.faults.zab.group import Group
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 from tests.unit.zab import timed_group
 from tests.unit.zab.timed_group import SETTINGS, outputs, roles, sever
 from zkd.base.jute.election import OVER
@@ -162,8 +162,9 @@ CAUSES = [kill, restart, silence, hand_over, power_cut, snapshots]
 
 
 @pytest.mark.parametrize("cause", CAUSES)
-@pytest.mark.parametrize(("voters", "stride"), [(3, 13), slow(3, 1), slow(5, 1)])
-@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("voters", "stride"), [(3, 13), in_suite("faults", 3, 1), in_suite("faults", 5, 1)]
+)
 def test_writes_resume_after_one_fault_at_any_step(voters, stride, cause):
     late, seed = [], stride % 2
     for step in range(0, steps_of(voters, seed, cause) + 1, stride):

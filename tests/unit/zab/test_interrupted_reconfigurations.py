@@ -17,7 +17,6 @@ from tests.faults.simulation.plan import grouped
 from tests.faults.zab.bodies import reconfiguration
 from tests.faults.zab.checks import is_quorum
 from tests.faults.zab.group import SETTINGS, Group, membership, membership_of
-from tests.harness.variants import slow
 from zkd.config.servers import Membership
 from zkd.zab.learning.learner import LearnerPhase
 
@@ -132,7 +131,7 @@ def any_members(dice: random.Random, sids: Collection[int]) -> Membership:
     return grouped(members) if len(voters) >= 5 and dice.random() < 0.4 else members
 
 
-@pytest.mark.parametrize("seed", [*range(60), *map(slow, range(60, 200))])
+@pytest.mark.parametrize("seed", range(200))
 def test_somebody_leads_if_anybody_can(seed: int) -> None:
     dice = random.Random(seed)
     sids = range(1, dice.randint(3, 7) + 1)

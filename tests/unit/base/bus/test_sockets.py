@@ -96,7 +96,7 @@ def test_long_messages_keep_passing_beside_the_socket(bus: Bus) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-@pytest.mark.heavy
+@pytest.mark.system
 def test_no_message_is_overwritten_before_it_is_decoded(bus: Bus, seed: int) -> None:
     receiver, sender, out = connected(bus)
     dice, sent = random.Random(seed), []

@@ -253,7 +253,6 @@ ANY_PACKET = st.tuples(
 
 @given(st.lists(ANY_PACKET, max_size=5), st.data())
 @settings(max_examples=150, deadline=None)
-@pytest.mark.heavy
 def test_packets_cut_anywhere_come_out_whole(packets: list[Any], data: st.DataObject) -> None:
     raw = b"".join(quorum.encode(*packet) for packet in packets)
     cuts = sorted(data.draw(st.lists(st.integers(0, len(raw)), max_size=6)))

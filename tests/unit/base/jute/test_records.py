@@ -55,7 +55,6 @@ def instances_of(kind: type[Record]) -> st.SearchStrategy[Record]:
 
 
 @pytest.mark.parametrize("kind", ALL, ids=lambda kind: kind.__name__)
-@pytest.mark.heavy
 def test_records_come_back_as_they_were(kind: type[Record]) -> None:
     @settings(max_examples=30, deadline=None, derandomize=True)
     @given(instances_of(kind), st.binary(max_size=3))

@@ -103,7 +103,7 @@ def test_members_that_trust_the_root_also_trust_the_clients_of_an_issuing_ca(
     assert not share_a_ca(members, clients)
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "code"),
     [(("rsa:1024",), "weak_key"), (("rsa:2048", "-sha1"), "weak_signature")],

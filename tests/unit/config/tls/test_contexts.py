@@ -58,7 +58,7 @@ def test_pem_is_enough_for_both_sides(ca: Authority) -> None:
 
 
 @pytest.mark.parametrize("form", ["JKS", "PKCS12"])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_stores_of_java_are_read(ca: Authority, form: str, tmp_path: Path) -> None:
     convert = to_jks if form == "JKS" else to_pkcs12
     secret = tmp_path / "password"
@@ -73,7 +73,7 @@ def test_stores_of_java_are_read(ca: Authority, form: str, tmp_path: Path) -> No
     assert common_name(handshake(server_context(stores, "ssl."), client)) == "client"
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_jks_store_that_is_pkcs12_is_read(ca: Authority) -> None:
     store = to_pkcs12(ca.issue("server")).rename(ca.folder / "server.jks")
     server_context(settings(store, ca.trusted, key_store_password=PASSWORD), "ssl.")
@@ -192,7 +192,7 @@ def test_files_that_cannot_be_used_change_nothing(ca: Authority) -> None:
     assert stores.look(now=True)
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_password_that_comes_after_its_store_is_taken(ca: Authority, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text(PASSWORD)
@@ -247,7 +247,7 @@ DHE = {
 """OpenSSL does not list these where the machine's policy forbids DHE."""
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_names_of_cipher_suites() -> None:
     """Against OpenSSL's own list, as far as certificates are used."""
     command = ["openssl", "ciphers", "-stdname", "ALL:COMPLEMENTOFALL"]
@@ -294,8 +294,10 @@ def broken(ca: Authority, how: str) -> Any:
         ("missing", "not_found"),
         ("none", "missing_key ssl.keyStore.location"),
         ("no trust", "missing_key ssl.trustStore.location"),
-        pytest.param("password", "store_unreadable ssl.keyStore.password", marks=pytest.mark.heavy),
-        pytest.param("jks", "store_unreadable ssl.keyStore.password", marks=pytest.mark.heavy),
+        pytest.param(
+            "password", "store_unreadable ssl.keyStore.password", marks=pytest.mark.system
+        ),
+        pytest.param("jks", "store_unreadable ssl.keyStore.password", marks=pytest.mark.system),
         ("old", "unsupported TLSv1.1"),
         ("ciphers", "unsupported ssl.ciphersuites"),
     ],

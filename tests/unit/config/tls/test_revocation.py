@@ -123,7 +123,6 @@ def admitted(pki, side, parts):
 @pytest.mark.parametrize(
     "side", [listening, metrics, connecting, command, command_with_config, zkcli, plugin]
 )
-@pytest.mark.heavy
 def test_a_revoked_certificate_anywhere_in_the_chain_is_refused(pki, side):
     expected = {
         "root lists root.crl": "good stolen sub",

@@ -32,7 +32,7 @@ from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.tree import acl, stat
 from zkd.tree.ephemeral import CONTAINER_OWNER
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 VECTORS = Path(__file__).parents[3] / "vectors"
 
@@ -340,7 +340,7 @@ def test_an_export_that_fails_leaves_nothing(zkd: RunZkd) -> None:
     assert not Path("new").exists()
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_full_disk_and_a_read_only_source(zkd: RunZkd, tmp_path: Path) -> None:
     small = tmp_path / "small"
     small.mkdir()

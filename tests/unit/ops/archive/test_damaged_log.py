@@ -21,8 +21,6 @@ from zkd.server.admin.observers import ObservedLog, RowsDamaged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.repair.check import check, with_harmless_repair
 
-pytestmark = pytest.mark.heavy
-
 LAST = 400
 CHANGE = "UPDATE txn SET body = CAST(body || 'x' AS BLOB) WHERE zxid"
 DAMAGE = {

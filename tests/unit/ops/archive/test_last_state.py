@@ -23,7 +23,7 @@ from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.storage import identity
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 NAMELESS = EnsembleIdentity()
 
@@ -248,7 +248,7 @@ def test_a_plain_copy_gets_its_own_timeline_and_both_are_warned(site: Site, firs
 @pytest.mark.parametrize("copied", ["taker", "fellow"])
 @pytest.mark.parametrize("before", ["", "fellow", "copy takes over"])
 @pytest.mark.parametrize("lead", [-1, 0, 1])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_take_over_locks_out_the_copy_and_no_other_member(
     site: Site, copied: str, before: str, lead: int
 ) -> None:

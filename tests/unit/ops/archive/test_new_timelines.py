@@ -17,8 +17,6 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.backup.rounds import warnings_of
 from zkd.ops.backup.verification import _read_all
 
-pytestmark = pytest.mark.heavy
-
 ORIGIN = ServerOrigin("", "")
 
 

@@ -1,7 +1,7 @@
 """A model of an ensemble's life, with real backups: a restore gives the right tree or refuses.
 
 Members lag, get snapshots and are backed up while stopped. The ensemble is restored and recovered,
-the clock jumps both ways, and files are lost. The suite `moments` runs many seeds and prints the
+the clock jumps both ways, and files are lost. The suite `faults` runs many seeds and prints the
 counts; RESTORE_SEEDS=FIRST-LAST chooses them.
 """
 
@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from machines import EMPTY, Clock, Machine, Version, history_of, named, names_at
 
-from tests.harness.variants import slow
+from tests.harness.variants import in_suite
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.ops.archive.history import Moment
@@ -287,7 +287,7 @@ def run(seed: int, directory: Path, clock: Clock) -> Counter[str]:
     return counts
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(slow(seed, suite="moments") for seed in range(2, 6))])
+@pytest.mark.parametrize("seed", [0, 1, *(in_suite("faults", seed) for seed in range(2, 6))])
 def test_a_restore_gives_the_right_tree_or_refuses(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -295,7 +295,7 @@ def test_a_restore_gives_the_right_tree_or_refuses(
     assert counts["whole: right"]
 
 
-@pytest.mark.slow("moments")
+@pytest.mark.suite("faults")
 def test_many_restores_give_the_right_tree_or_refuse(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -46,7 +46,7 @@ def test_wrong_keys_are_named(
         ("echo connecting >&2; sleep 60", ["300ms", "backup.timeout", "connecting"]),
     ],
 )
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_file_whose_command_fails_is_not_listed_and_is_sent_again(
     tmp_path: Path, command: str, facts: list[object]
 ) -> None:

@@ -43,7 +43,6 @@ def test_every_moment_of_a_week_stays_and_then_days_and_weeks() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-@pytest.mark.heavy
 def test_no_kept_moment_loses_a_file_wherever_the_removal_stops(seed: int) -> None:
     chance = random.Random(seed)
     names = life(A, range(1, 200), [0, *chance.sample(range(1, 200), chance.randrange(9))])

@@ -12,7 +12,7 @@ from tests.harness.errors import assert_facts
 from zkd.ops.diagnosis import member_callers as members
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_a_command_that_hangs_is_ended_with_its_children(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

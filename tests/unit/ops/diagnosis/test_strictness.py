@@ -78,7 +78,7 @@ def test_names_that_nobody_verifies_do_not_fail_the_check(ca: Authority) -> None
     assert found.level is Level.WARNING
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_weak_and_expired_authorities_are_reported(ca: Authority, tmp_path: Path) -> None:
     short = by_openssl(tmp_path / "short.pem", "-newkey", "rsa:1024")
     sha1 = by_openssl(tmp_path / "sha1.pem", "-newkey", "rsa:2048", "-sha1")

@@ -89,7 +89,7 @@ def test_a_snapshot_is_due_whatever_the_clock_and_others_do(
     assert taken == ["zkd"]
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_the_server_removes_what_others_have_taken(tmp_path: Path) -> None:
     """Also if it takes none itself, and by the values that are in force since a reload."""
     folder = tmp_path / "snapshots"

@@ -11,7 +11,7 @@ from zkd.base.bus import messages
 from zkd.server.frontend.connections import pipeline, states
 from zkd.server.frontend.reading import streams
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 ON = {"clickhouse.extensions": "true", "memory.budget": "256MB"}
 REQUEST_MAX = 8 << 20

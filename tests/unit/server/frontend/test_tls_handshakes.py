@@ -19,7 +19,7 @@ from zkd.base.bus.messages import TouchMessage
 from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
 from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 HOUR_S = 3600
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
@@ -112,7 +112,7 @@ def test_clients_are_served_while_handshakes_wait(port: Port) -> None:
 @pytest.mark.parametrize(
     ("clients", "strangers", "holds"), [(STEPS_JUDGED // 2, 0, True), (5, STEPS_JUDGED, False)]
 )
-@pytest.mark.heavy
+@pytest.mark.system
 def test_only_a_crowd_of_known_clients_holds_sessions(
     port: Port, clients: int, strangers: int, holds: bool
 ) -> None:

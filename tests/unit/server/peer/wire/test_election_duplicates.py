@@ -18,7 +18,7 @@ from zkd.server.peer.wire import duplicates as claims
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
 from zkd.server.peer.wire.election_port import ElectionNet
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(autouse=True)

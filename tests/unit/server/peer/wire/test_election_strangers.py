@@ -12,7 +12,7 @@ from net_support import LOCAL, OnLoop, until
 from zkd.base.jute.election import ANONYMOUS, encode_initial, frame
 from zkd.server.peer.wire import election_connection, election_port, sockets
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 BAD = {
     "random": b"GET / HTTP/1.1\r\n\r\n" * 3,

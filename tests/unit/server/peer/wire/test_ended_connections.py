@@ -24,7 +24,7 @@ from zkd.server.peer.wire.reachability import ReachabilityCheck, unanswered_ms
 from zkd.server.peer.wire.sockets import Security, is_from_canceled_handshake
 
 
-@pytest.fixture(name="security", params=["plain", pytest.param("tls", marks=pytest.mark.heavy)])
+@pytest.fixture(name="security", params=["plain", pytest.param("tls", marks=pytest.mark.system)])
 def _security(request: pytest.FixtureRequest) -> sockets.Security:
     return request.getfixturevalue("tls") if request.param == "tls" else sockets.PLAIN
 
@@ -101,7 +101,7 @@ def test_a_connection_that_ends_during_the_search_for_a_duplicate_does_not_work(
     on_loop(work())
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 @pytest.mark.parametrize("either", [False, True])
 def test_a_port_closes_during_a_tls_handshake(
     on_loop: OnLoop,

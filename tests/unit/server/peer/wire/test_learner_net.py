@@ -26,7 +26,7 @@ from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, conn
 from zkd.storage.txnlog.log import LogWriter
 from zkd.zab.faults import PEER_CLOSED
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 
 def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLoop) -> None:
@@ -406,7 +406,7 @@ def test_an_exchange_stands_before_the_first_packet(on_loop: OnLoop, right: bool
     on_loop(work())
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_links_work_under_tls(on_loop: OnLoop, tls: sockets.Security) -> None:
     async def work() -> None:
         settings = LinkSettings(security=tls)
@@ -474,7 +474,7 @@ async def learners(listener: LearnerListener, *hosts: str) -> list[Raw]:
 
 
 @pytest.mark.parametrize("home", [LOCAL, "127.0.0.2", "127.0.0.3"])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_of_two_learners_with_one_number_the_log_names_both(
     on_loop: OnLoop, home: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

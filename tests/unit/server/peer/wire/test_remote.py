@@ -224,7 +224,7 @@ def test_only_a_remote_zkd_changes_the_protocol(tmp_path: Path, learner, offer, 
     run("uvloop", work())
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 @pytest.mark.parametrize(("compress", "loop"), [(True, "uvloop"), (False, "asyncio")])
 def test_a_snapshot_resumes_after_each_cut(transfers, compress: bool, loop: str) -> None:
     async def scene(both: Two) -> None:
@@ -241,7 +241,7 @@ def test_a_snapshot_resumes_after_each_cut(transfers, compress: bool, loop: str)
     transfers(scene, compress=compress, loop=loop)
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 @pytest.mark.parametrize("reason", ["restart", "other tree", "purged log", "no room"])
 def test_a_new_snapshot_is_sent_if_the_sender_cannot_continue(
     transfers, monkeypatch: pytest.MonkeyPatch, reason: str
@@ -266,7 +266,7 @@ def test_a_new_snapshot_is_sent_if_the_sender_cannot_continue(
     transfers(scene)
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_both_sides_discard_a_snapshot_that_is_not_resumed(
     transfers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -282,7 +282,7 @@ def test_both_sides_discard_a_snapshot_that_is_not_resumed(
     transfers(scene)
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("damage", "complaint"),
     [

@@ -47,7 +47,7 @@ class Gone(asyncio.Transport):
 
 
 @pytest.mark.parametrize("secure", [True, False])
-@pytest.mark.heavy
+@pytest.mark.system
 def test_one_port_takes_both(
     on_loop: OnLoop,
     tls: sockets.Security,
@@ -62,7 +62,7 @@ def test_one_port_takes_both(
     on_loop(work())
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_who_says_nothing_is_taken_for_a_plain_one(
     on_loop: OnLoop,
     tls: sockets.Security,

@@ -14,7 +14,6 @@ from net_support import AFTER, TREE, ZXID, OnLoop, Pair, children, contents, eng
 
 from tests.harness.data_files import new_generation
 from tests.harness.errors import raises
-from tests.harness.variants import slow
 from tests.harness.waiting import quickest
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
@@ -29,7 +28,7 @@ from zkd.storage.repair.check import check
 from zkd.storage.treefile.copying import read_runs
 from zkd.storage.treefile.reader import open_tree
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.system
 
 COUNT = 3000
 
@@ -106,7 +105,7 @@ def test_a_tree_arrives_whole_and_packets_go_on(
     assert check(learner, learner, TREE) == []
 
 
-@pytest.mark.slow("large")
+@pytest.mark.suite("scale")
 def test_a_tree_that_is_large_is_sent_at_the_pace_of_the_learner(
     on_loop: OnLoop, tmp_path: Path
 ) -> None:
@@ -187,10 +186,10 @@ def test_a_bad_or_cut_stream_leaves_everything_as_it_was(
     ("damage", "zxid", "limit", "why"),
     [
         (lambda s: s.replace(b"4242", b"4243"), ZXID, 1000, "snapshot_damaged"),
-        slow(lambda s: s, ZXID + 1, 1000, "snapshot_damaged"),
-        slow(lambda s: s, ZXID, 99, "file_damaged"),
+        (lambda s: s, ZXID + 1, 1000, "snapshot_damaged"),
+        (lambda s: s, ZXID, 99, "file_damaged"),
         (lambda s: s[:4] + b"\x7f" + s[5:], ZXID, 1000, "file_damaged"),
-        slow(lambda s: s[:-1], ZXID, 1000, "timeout"),
+        (lambda s: s[:-1], ZXID, 1000, "timeout"),
     ],
 )
 def test_bad_pages_leave_no_file(
@@ -294,8 +293,7 @@ def test_a_learner_that_does_not_read_is_given_up(on_loop: OnLoop, tmp_path: Pat
     on_loop(work())
 
 
-@pytest.mark.slow("repetitions")
-def test_a_million_nodes_need_no_more_memory_than_few(tmp_path: Path) -> None:
+def peaks_of_transfers(tmp_path: Path) -> list[int]:
     few, many = (filled(tmp_path / str(count), count) for count in (100_000, 1_000_000))
     learner = filled(tmp_path / "learner", 10)
     peaks = []
@@ -311,6 +309,13 @@ def test_a_million_nodes_need_no_more_memory_than_few(tmp_path: Path) -> None:
                 peaks.append(got.totals.peak)
 
     run("uvloop", work())
+    return peaks
+
+
+@pytest.mark.suite("scale")
+def test_a_million_nodes_need_no_more_memory_than_few(tmp_path: Path, sources) -> None:
+    """A child's peak is at least its parent's, so a new, small process starts the children."""
+    peaks = sources.submit(peaks_of_transfers, tmp_path).result()
     assert peaks[1] < peaks[0] + (64 << 20) < 192 << 20, "SQLite's cache, and little else"
 
 

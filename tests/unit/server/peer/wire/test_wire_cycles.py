@@ -115,7 +115,7 @@ def test_a_wrong_password_leaves_nothing(config: MakeConfig) -> None:
     assert not run("uvloop", work())
 
 
-@pytest.mark.heavy
+@pytest.mark.system
 def test_an_untrusted_certificate_leaves_nothing(tls: Security) -> None:
     trusts_none = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     assert not run("uvloop", refused_attempts(tls, Security(client_tls=lambda: trusts_none)))

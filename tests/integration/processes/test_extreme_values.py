@@ -14,7 +14,6 @@ import pytest
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.servers import Server
-from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import complete, four_letters
 from zkd.base.errors import OperatorError
@@ -61,9 +60,7 @@ def faults(server: Server) -> list[str]:
     return server.complaints() + list(filter(ERRNO.search, server.log.read_text().splitlines()))
 
 
-@pytest.mark.parametrize(
-    "number", [10**30, -INT_MAX - 1, slow(INT_MAX, suite="ensembles"), slow(0, suite="ensembles")]
-)
+@pytest.mark.parametrize("number", [10**30, -INT_MAX - 1, INT_MAX, 0])
 def test_a_standalone_server_serves(number: int) -> None:
     settings = extreme(number)
     assert len(settings) > 40
@@ -73,14 +70,13 @@ def test_a_standalone_server_serves(number: int) -> None:
         assert faults(server) == []
 
 
-@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     "number",
     [
         INT_MAX,
-        slow(10**30, suite="ensembles"),
-        slow(-INT_MAX - 1, suite="ensembles"),
-        slow(0, suite="ensembles"),
+        10**30,
+        -INT_MAX - 1,
+        0,
     ],
 )
 async def test_three_members_serve(number: int) -> None:

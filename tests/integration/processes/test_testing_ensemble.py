@@ -47,7 +47,6 @@ def test_members_have_their_roles_and_all_serve_one_tree(running: Ensemble) -> N
         assert reader.get("/shared")[0] == b"1"
 
 
-@pytest.mark.slow("ensembles")
 def test_a_client_of_all_members_outlives_the_leader(running: Ensemble) -> None:
     client = running.client(timeout=10.0)
     client.create("/kept", b"0", ephemeral=True)
@@ -60,7 +59,6 @@ def test_a_client_of_all_members_outlives_the_leader(running: Ensemble) -> None:
     assert client.retry(client.get, "/kept")[0] == b"1"
 
 
-@pytest.mark.slow("ensembles")
 def test_all_can_be_stopped_and_started_again(running: Ensemble) -> None:
     client = running.client()
     client.create("/lasting", b"1")
@@ -70,7 +68,6 @@ def test_all_can_be_stopped_and_started_again(running: Ensemble) -> None:
     assert client.retry(client.get, "/lasting")[0] == b"1"
 
 
-@pytest.mark.slow("ensembles")
 def test_nothing_is_left_behind() -> None:
     with zkd.testing.ensemble(2) as ensemble:
         members = list(ensemble.members.values())
@@ -80,14 +77,12 @@ def test_nothing_is_left_behind() -> None:
     assert not any(map(lives, pids))
 
 
-@pytest.mark.slow("ensembles")
 def test_an_ensemble_that_does_not_start_says_why_and_leaves_nothing() -> None:
     ensemble = zkd.testing.ensemble(2, tickTime="not a number")
     with pytest.raises(ServerFailed, match="tickTime"), ensemble:
         pytest.fail("it runs")
 
 
-@pytest.mark.slow("ensembles")
 def test_the_client_ports_can_be_chosen() -> None:
     ports = stable_ports(2)
     with zkd.testing.ensemble(2, ports=ports) as ensemble:
@@ -95,7 +90,6 @@ def test_the_client_ports_can_be_chosen() -> None:
         assert ensemble.client().exists("/") is not None
 
 
-@pytest.mark.slow("ensembles")
 def test_a_chosen_port_that_is_taken_is_reported() -> None:
     ports = stable_ports(2)
     with socket.create_server(("127.0.0.1", ports[1])):
@@ -125,7 +119,6 @@ def test_two_ensembles(zookeeper_ensemble):
 """
 
 
-@pytest.mark.slow("ensembles")
 def test_the_fixture_makes_as_many_as_a_test_wants(tmp_path: Path) -> None:
     (tmp_path / "test_user.py").write_text(TESTS)
     installed = any(point.name == "zkd" for point in entry_points(group="pytest11"))

@@ -22,7 +22,6 @@ def test_nothing_is_found_in_a_correct_history(seed: int) -> None:
 
 
 @pytest.mark.parametrize("fault", sorted(FAULTS.keys() - {"stale read"}))
-@pytest.mark.slow("ensembles")
 def test_planted_fault_is_found(fault: str) -> None:
     assert_found(fault, judge)
 

@@ -1,0 +1,45 @@
+"""Each promise has a test in `make test` (tests/promises.toml)."""
+
+import re
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from tests.project.test_manual import section, table
+from tests.suites import ROOT
+from tests.tiers import GUARDS, PROMISES
+
+
+def test_the_list_has_the_claims_of_the_readme():
+    opening = " ".join((ROOT / "README.md").read_text().partition("\n## ")[0].split())
+    assert [claim for claim in PROMISES["readme"] if claim not in opening] == []
+    headlines = re.findall(r"- \*\*(.+?)\*\*", opening)
+    assert headlines
+    assert [claim for claim in headlines if claim not in PROMISES["readme"]] == []
+
+
+def test_the_list_has_the_rows_of_the_page_on_reliability():
+    rows = table(section("docs/reliability.md", "Promises"))
+    plain = [re.sub(r"\[(.*?)\]\(.*?\)", r"\1", row).removesuffix(" (limits)") for row in rows]
+    assert plain == list(PROMISES["reliability"])
+
+
+def test_each_promise_has_a_test():
+    assert [one for source in PROMISES.values() for one in source if not source[one]] == []
+
+
+@pytest.mark.system
+def test_make_test_collects_the_listed_tests():
+    """The options are the Makefile's own. Only the files of these tests are imported."""
+    (line,) = re.findall(r"(?m)^test:.*\n(?:\t.*\n)*?\t.* -m pytest (.*)", read("Makefile"))
+    options = shlex.split(re.sub(r"(-n )?\$\(\w+\)", "", line))
+    files = sorted({test.partition("::")[0] for test in GUARDS})
+    command = [sys.executable, "-m", "pytest", *options, "--collect-only", "-q", *files]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert sorted(GUARDS - set(done.stdout.splitlines())) == [], done.stderr
+
+
+def read(name):
+    return (ROOT / name).read_text()

@@ -1,0 +1,45 @@
+"""The directory with the results of one suite for one commit."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+
+from tests.release.verdict import Attempt, Results
+
+FAILURE_CHARS = 200_000
+"""How much of the end of a failure's output is kept."""
+
+
+class Record:
+    """Each attempt is appended when its test ends, so an interruption loses only running tests."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.tests = directory / "tests.json"
+        self.attempts = directory / "attempts.jsonl"
+        self.failures = directory / "failures.txt"
+
+    def list_tests(self, tests: list[str]) -> None:
+        draft = self.tests.with_suffix(".new")
+        draft.write_text(json.dumps(tests, indent=0))
+        draft.replace(self.tests)
+
+    def append(self, attempt: Attempt, output: str) -> None:
+        """`output` says why the test has not passed."""
+        if output:
+            with self.failures.open("a", errors="backslashreplace") as file:
+                print(f"==== {attempt.outcome}: {attempt.test}", file=file)
+                print(output[-FAILURE_CHARS:], end="\n\n", file=file)
+        with self.attempts.open("a") as file:
+            file.write(f"\n{json.dumps(asdict(attempt))}")  # also after a line that was cut off
+
+    def read(self) -> Results:
+        tests = json.loads(self.tests.read_text()) if self.tests.exists() else []
+        attempts = []
+        for line in self.attempts.read_text().splitlines() if self.attempts.exists() else ():
+            with suppress(json.JSONDecodeError):  # the test is run again
+                attempts.append(Attempt(**json.loads(line)))
+        return Results(tests, attempts)
