@@ -89,7 +89,7 @@ class AuthorCollector:
             recorder.callers.learn((), reached)
         asked = config.membership.servers.keys() - {config.my_id} - left_out
         copied = reached | self._progress.ahead
-        behind = {sid for sid in asked | self._unfinished if copied.get(sid, 0) < needed}
+        behind = self._progress.behind(reached, asked | self._unfinished, needed) - left_out
         is_repeat = self._asked[0] >= needed and time.monotonic() < self._asked[1] + RETRY_S
         if not behind or (is_repeat and behind <= self._silent):
             return
@@ -156,6 +156,12 @@ class Progress:
         self.ahead: dict[int, int] = {}
         """By server ID: the zxid after which the next page is asked for."""
         self._awaited: set[int] = set()
+
+    def behind(self, reached: Mapping[int, int], servers: Set[int], needed: int) -> set[int]:
+        """The members that call for another round: these servers if their callers are not copied up
+        to the zxid `needed`, and the silent members that may fill a gap."""
+        copied = {**reached, **self.ahead}
+        return {sid for sid in servers if copied.get(sid, 0) < needed} | self._awaited
 
     def advance(
         self,

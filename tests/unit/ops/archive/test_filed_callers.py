@@ -160,6 +160,16 @@ def test_a_gap_that_is_waited_for_does_not_hold_up_later_pages():
     assert progress.advance({2: 5}, {2: 5}, {2: [(5, 12), (10, 20)]}, {}, set()) == {2: 20}
 
 
+def test_an_idle_member_keeps_asking_the_silent_member_that_may_fill_a_gap():
+    progress = Progress()
+    reached = progress.advance({2: 5}, {2: 5}, {2: [(10, 20)]}, {2: Silence("timeout", "")}, set())
+    assert progress.behind(reached, {2}, needed=20) == {2}
+    reached = progress.advance(reached, progress.ahead, {}, {}, set())
+    assert progress.behind(reached, {2}, needed=20) == {2}, "it has answered, so ask for the gap"
+    reached = progress.advance(reached, reached, {2: [(5, 20)]}, {}, set())
+    assert progress.behind(reached, {2}, needed=20) == set()
+
+
 @pytest.mark.parametrize(("zxid", "wanted"), [(0, 10), (15, 15), (20, 50), (60, 60)])
 def test_no_callers_are_asked_for_outside_the_history(zxid, wanted):
     assert next_stored([(50, 60), (10, 20)], zxid, 60) == wanted
