@@ -65,6 +65,21 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
         assert "/a" in seen(ensemble.servers[3].port)
 
 
+def test_a_server_that_does_not_log_in_stays_out(users_file: Path) -> None:
+    """A server with a wrong password gives up by itself. Only the others can stop this one."""
+    with Ensemble(started=False, **REQUIRED, **{"sasl.users": users_file}) as ensemble:
+        ensemble.servers[3]._settings |= dict.fromkeys(REQUIRED, "false")
+        ensemble.start(1, 2)
+        ensemble.serving(1, 2)
+        ensemble.start(3)
+
+        def is_refused() -> bool:
+            assert ensemble.modes().get(3, "") == ""
+            return all("serverRequireSasl" in ensemble.servers[s].log.read_text() for s in (1, 2))
+
+        until(is_refused)
+
+
 # -- with Apache ZooKeeper ---------------------------------------------------------------------
 
 
