@@ -83,7 +83,11 @@ def _tier_of(item: pytest.Item) -> str:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Tests that run alone come first, where they need not wait for other tests. The
     unit tests are last by their name, and are so short that all workers end together."""
-    is_chosen = {item: tiers.includes(config.option.tier, _tier_of(item)) for item in items}
+    is_chosen = {}
+    for item in items:
+        is_chosen[item] = tiers.includes(config.option.tier, tier := _tier_of(item))
+        if tier in SUITES:
+            item.add_marker(pytest.mark.timeout(60 * SUITES[tier].limit_minutes))
     config.hook.pytest_deselected(items=[item for item in items if not is_chosen[item]])
     items[:] = filter(is_chosen.get, items)
     if hasattr(config, "workerinput"):

@@ -15,8 +15,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-WORKERS = len(os.sched_getaffinity(0)) + 1
-"""Tests wait more than they compute."""
 
 
 @dataclass(frozen=True)
@@ -26,17 +24,20 @@ class Suite:
     name: str
     kind: str
     minutes: int
+    limit_minutes: int = 10
+    is_serial: bool = False
     paths: Sequence[str] = ()
     packages: str = ""
     setup: str = ""
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command that sets the suite up, and then becomes pytest."""
+        workers = 1 if self.is_serial else len(os.sched_getaffinity(0)) + 1  # tests also wait
         steps = [
             f"export VENV={shlex.quote(sys.prefix)}",
             f".ci/system-packages {self.packages}" if self.packages else "",
             self.setup,
-            f'exec "$0" -m pytest --tier={self.name} -n {WORKERS} "$@"',
+            f'exec "$0" -m pytest --tier={self.name} -n {workers} "$@"',
         ]
         return ["bash", "-ec", "\n".join(steps), sys.executable, *arguments]
 

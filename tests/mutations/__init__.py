@@ -1,2 +1,2 @@
 """Mutation testing: `mutants` makes the mutants, `trial` runs tests against them, and `__main__`
-compares the survivors with equivalent.toml. docs/development/tests.md, "Mutations"."""
+compares the survivors with reviewed.toml. docs/development/tests.md, "Mutations"."""

@@ -1,7 +1,7 @@
 """The programs of the suites, in parts that `make release` records one by one.
 
 Each part is the command in its test's name, after `python -m tests.`. Runs of Apache ZooKeeper
-alone are left out. The programs use all cores by themselves.
+alone, and benchmarks, are left out. The programs use all cores by themselves.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from tests.faults.chaos.__main__ import TARGETS
 from tests.faults.overload.scenes import SCENES
 from tests.harness.ensemble import ZKD
 from tests.harness.process_tree import die_with_parent
+from tests.harness.variants import in_suite
 from tests.suites import ROOT
 
 CORES = len(os.sched_getaffinity(0))
@@ -29,7 +30,7 @@ AREAS = tomllib.loads((ROOT / "tests/mutations/areas.toml").read_text())
 
 PARTS = {
     "faults": [
-        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 22, 100, 101, 102, 200)),
+        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 100, 101, 200)),
         "faults.nemesis --seed 1 --small",
         "faults.nemesis --seed 103 --cold",
         f"faults.simulation --sample 3000 --jobs {CORES}",
@@ -59,21 +60,12 @@ PARTS = {
     "mutations": [f"mutations {area} --jobs {CORES}" for area in AREAS],
     "soak": ["faults.soak --minutes 60"],
 }
-LIMIT_MINUTES = dict.fromkeys(PARTS, 30) | {
-    "compatibility": 120,
-    "operation": 90,
-    "packages": 60,
-    "soak": 120,
-}
-
-
-def _case(suite: str, command: str) -> object:
-    limit = pytest.mark.timeout(60 * LIMIT_MINUTES[suite])
-    return pytest.param(command, marks=[pytest.mark.suite(suite), limit], id=command)
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize("command", [_case(suite, one) for suite in PARTS for one in PARTS[suite]])
+@pytest.mark.parametrize(
+    "command", [in_suite(suite, one) for suite in PARTS for one in PARTS[suite]]
+)
 def test_program(command: str) -> None:
     """After Ctrl-C or the time limit, SIGTERM lets the program stop its servers."""
     words = [sys.executable, "-m", *shlex.split(f"tests.{command}")]

@@ -67,7 +67,6 @@ def test_members_may_change_meanwhile(seeds: int) -> None:
 
 
 @pytest.mark.parametrize("seeds", [10, in_suite("faults", 40)])
-@pytest.mark.suite("faults")
 def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
     """In the files of all servers or of some, and restart them in any order."""
     counts: Counter[str] = Counter()
@@ -116,7 +115,6 @@ def test_some_servers_or_all_use_heartbeats() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.suite("faults")
 @pytest.mark.parametrize("seeds", [6, in_suite("faults", 100)])
 def test_regions_return_to_one_stream(seeds: int) -> None:
     counts: Counter[str] = Counter()

@@ -120,9 +120,9 @@ def report(run_zkd: RunZkd, *arguments: object) -> Any:
     ("kind", "packing", "writes"),
     [
         ("apache39", "", 2000),
-        pytest.param("apache", "gz", 30_000, marks=pytest.mark.suite("compatibility")),
-        pytest.param("apache39", "", 30_000, marks=pytest.mark.suite("compatibility")),
-        pytest.param("apache39", "snappy", 30_000, marks=pytest.mark.suite("compatibility")),
+        ("apache", "gz", 30_000),
+        ("apache39", "", 30_000),
+        ("apache39", "snappy", 30_000),
     ],
 )
 def test_there_and_back(

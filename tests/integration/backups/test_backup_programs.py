@@ -107,9 +107,7 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
 
 
 @pytest.mark.suite("operation")
-@pytest.mark.parametrize(
-    "release", ["debian", pytest.param("current", marks=pytest.mark.suite("operation"))]
-)
+@pytest.mark.parametrize("release", ["debian", "current"])
 def test_rclone_keeps_a_backup_in_a_directory(
     release: str,
     zookeeper: Server,

@@ -207,7 +207,7 @@ def clear(client):
         client.call(wire.DELETE, wire.versioned(path, -1))
 
 
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.suite("ensembles"))])
+@pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.suite("ensembles")
 def test_a_follower_agrees_with_the_model_through_elections(seed):
     dice, seen = random.Random(seed), set()

@@ -62,7 +62,7 @@ def described(modules: Path, name: str) -> str:
 def vendor_files(modules: Path) -> dict[str, bytes]:
     """Returns the content of each file of `static/vendor`, by its path in that folder."""
     files = {}
-    notes = ["Files of npm packages. `make console-libraries` renews this folder."]
+    notes = ["Files of npm packages. tests/integration/console/libraries.py renews this folder."]
     for name, paths in FILES.items():
         notes += ["", f"{described(modules, name)}; SHA-256:"]
         for path in [*paths, "LICENSE"]:

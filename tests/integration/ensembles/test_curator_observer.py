@@ -15,6 +15,8 @@ from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
+pytestmark = pytest.mark.alone
+
 LEADER, OBSERVER = 3, 4
 SETTINGS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5", "observer.maxStaleness": "5m"}
 CUT_S, TIMEOUT_S = 60, 10

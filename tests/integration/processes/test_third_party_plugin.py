@@ -156,7 +156,6 @@ def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None
     assert "key or key.file: The signing key." in text
 
 
-@pytest.mark.suite("packages")
 def test_the_documented_contract_test_passes(python: Path, tmp_path: Path) -> None:
     file = tmp_path / "test_token.py"
     file.write_text(documented_files()[file.name])

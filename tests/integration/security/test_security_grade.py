@@ -98,10 +98,7 @@ def planted(kind: Kind, folder: Path) -> Iterator[tuple[Guarded, Leaks]]:
 
 
 @pytest.mark.suite("security")
-@pytest.mark.parametrize(
-    "name",
-    [*CLOSED, *(pytest.param(name, marks=pytest.mark.suite("security")) for name in MORE_CLOSED)],
-)
+@pytest.mark.parametrize("name", [*CLOSED, *MORE_CLOSED])
 def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
     kind = (CLOSED | MORE_CLOSED)[name]
     with planted(replace(kind, settings=kind.settings | ROLES), tmp_path) as (servers, leaks):

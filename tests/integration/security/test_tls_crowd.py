@@ -269,13 +269,8 @@ def test_a_stranger_neither_shuts_clients_out_nor_prolongs_a_lock(
         assert 2 < lock_kept_s(server, context) < 4
 
 
-@pytest.mark.parametrize(
-    "kinds",
-    [
-        pytest.param("ZZZ", marks=pytest.mark.suite("scale")),
-        pytest.param("ZAA", marks=pytest.mark.suite("ensembles")),
-    ],
-)
+@pytest.mark.suite("scale")
+@pytest.mark.parametrize("kinds", ["ZZZ", "ZAA"])
 def test_a_crowd_with_certificates_prolongs_a_lock_but_not_for_ever(
     tmp_path: Path, kinds: str
 ) -> None:

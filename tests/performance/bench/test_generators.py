@@ -57,7 +57,6 @@ def zkbench(port: int, workload: str, seconds: float = SECONDS[0], size: int = 1
 
 
 @needs_compiler
-@pytest.mark.suite("scale")
 def test_concurrent_builds_link_zkbench_once(tmp_path, monkeypatch) -> None:
     """A second linker would replace the program while the first caller runs it."""
     for source in (generator.FOLDER / "Makefile", *generator.FOLDER.glob("*.[ch]")):

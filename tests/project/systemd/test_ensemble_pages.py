@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.variants import in_suite
 from tests.project.systemd.machine import ROOT
 from tests.project.systemd.pages import follow_here, no_room, steps
 
@@ -84,7 +83,7 @@ $ zkd ensemble zk1,zk2,zk3
 
 
 @pytest.mark.suite("operation")
-@pytest.mark.parametrize("moved", [(3,), in_suite("operation", (1, 2, 3))], ids=["one", "each"])
+@pytest.mark.parametrize("moved", [(3,), (1, 2, 3)], ids=["one", "each"])
 def test_the_others_find_a_member_at_its_new_address(
     tmp_path: Path, moved: tuple[int, ...]
 ) -> None:

@@ -111,7 +111,7 @@ def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:
     reads_all = call.caller.may_read_everything()
 
     def shows_path(request: Json) -> bool:
-        may_create = op_name(request["op"]).startswith(("create", "multi"))
+        may_create = op_name(request["op"]) in ("create", "multi")
         return request["path"] in (readable if may_create else visible)
 
     def shows_size(request: Json) -> bool:  # a multi is recorded with only its first path
