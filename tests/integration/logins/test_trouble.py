@@ -59,11 +59,17 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
             def troubled(scheme):
                 return metrics.samples()[f'zkd_auth_trouble{{scheme="{scheme}"}}']
 
+            def wait_until_untroubled(scheme):
+                until(
+                    lambda: not troubled(scheme) and not problems(),
+                    why=lambda: f"{scheme}: {problems()}\n{server.log.read_text()}",
+                )
+
             for scheme, address, outage in (
                 ("ldap", slapd.url, slapd.frozen()),
                 ("oidc", provider.issuer, down(provider)),
             ):
-                until(lambda scheme=scheme: not troubled(scheme) and not problems())
+                wait_until_untroubled(scheme)
                 with outage:
                     (problem,) = until(problems)
                     assert address in problem["text"]
@@ -75,7 +81,7 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
                     status, said = check(settings, "--connect")
                     assert status == 1
                     assert address in said
-                until(lambda scheme=scheme: not troubled(scheme) and not problems())
+                wait_until_untroubled(scheme)
 
 
 def test_the_check_asks_the_directory_only_on_request(check):
