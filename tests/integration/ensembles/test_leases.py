@@ -200,6 +200,28 @@ def test_a_connect_request_that_was_given_up_does_not_take_the_session() -> None
                 )
 
 
+def test_a_connect_request_is_dropped_if_its_client_leaves_as_the_leader_confirms() -> None:
+    """The front-end finds the confirmation first, and the end of the connection behind it."""
+    with wired(**{"heartbeat.timeout": 0}) as (ensemble, _):
+        first, second, leader = ensemble.servers.values()
+        with wire.Client(second.port, timeout_ms=30000) as client:
+            had = client.session
+        again = {"session": had.session, "password": had.password, "timeout_ms": 30000}
+        abandoned = wire.Wire(first.port)
+        with contextlib.ExitStack() as paused:
+            with still(leader, "peer"):
+                abandoned.send(wire.connect_request(**again))
+                until(abandoned.is_read)
+                assert mode(first.port) == "follower"  # the front-end has asked by now
+                paused.enter_context(still(first, "frontend 1"))
+            client = wire.Client(second.port, **again)
+            client.ask(wire.CREATE, wire.create("/meanwhile", b"", wire.OPEN, 0))
+            abandoned.drop()
+        with client, wire.Client(first.port) as later:
+            later.ask(wire.SYNC, wire.text("/"))
+            client.ask(wire.CREATE, wire.create("/later", b"", wire.OPEN, 0))
+
+
 def test_members_count_all_sessions_and_keep_local_ones_over_an_election() -> None:
     settings = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with wired(**settings, **{"election.wait": 0}) as (ensemble, _):

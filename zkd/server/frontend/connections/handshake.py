@@ -20,6 +20,7 @@ from zkd.config import Config
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.pipeline import Pipeline
+from zkd.server.frontend.connections.socket_buffers import has_closed
 from zkd.server.frontend.connections.words import WORDS, Words
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.grant import AppliedZxid, Grant
@@ -181,12 +182,15 @@ class Handshakes:
         elif self._from_peer.alone or self._grant.writes == READ_ONLY:
             self._reattach(client)
         else:
-            # Meanwhile the socket is read: a request that its client gave up long ago, while this
-            # server stood still, does not take the session from a later connection.
             self._renewals.wait(client, session, timeout_ms, partial(self._reattach, client))
             self._wait(client)
 
     def _reattach(self, client: ClientConnection) -> None:
+        """Claim the client's session. A request that its client has given up, for example while
+        this server stood still, must not take the session from a later connection."""
+        if has_closed(client.transport):
+            client.close("client closed")
+            return
         self.remove(client)
         claim = (client.asked_session, client.password, client.asked_timeout_ms, client.identities)
         self._to_peer.ask(client, 0, REATTACH, claim)

@@ -137,6 +137,12 @@ def tcp_info(transport: Any) -> bytes:
     return b""
 
 
+def has_closed(transport: Any) -> bool:
+    """Return whether the client has closed its socket, even if the end has yet to be read."""
+    info = tcp_info(transport)
+    return bool(info) and info[TCP_STATE] != ESTABLISHED
+
+
 def has_left(transport: Any) -> bool:
     """Return whether the client has closed its socket, or does not acknowledge what it is sent."""
     info = tcp_info(transport)
