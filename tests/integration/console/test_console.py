@@ -24,7 +24,7 @@ from playwright.sync_api import Browser, expect
 
 from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.process_tree import still
-from tests.harness.servers import free_port
+from tests.harness.servers import ROOT, free_port
 from tests.harness.waiting import until
 from tests.integration.console import libraries
 from tests.integration.console.browser import Tab, check_clean, chromium
@@ -123,8 +123,12 @@ def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> Non
     tab.press(tab.link("Runbooks"))
     tab.press(tab.link("Disk full"))
     expect(tab.page.locator("h1")).to_have_text("Disk full")
-    expect(tab.page.locator("pre").first).to_contain_text("$ df -h /var/lib/zkd")
-    expect(tab.page.get_by_role("cell", name="zkd_log_bytes")).to_be_visible()
+    runbook = (ROOT / "docs/runbooks/disk-full.md").read_text()
+    command = re.search(r"(?m)^\$ .*", runbook)[0]
+    expect(tab.page.locator("pre").first).to_contain_text(command)
+    tab.press(tab.link("Runbooks"))
+    tab.press(tab.link("One client overloads the ensemble"))
+    expect(tab.page.get_by_role("cell", name="ops/s").first).to_be_visible()
 
 
 @pytest.mark.suite("console")
