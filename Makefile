@@ -92,7 +92,8 @@ test: announce $(FOR_TESTS)  ## for each change: also the tests on real servers;
 	    echo "the tests that need this download will try it again"
 	$(BIN)/python -m pytest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
-release: setup bytecode  ## for each release: all suites, or those in NAME='...'; continues where it was interrupted
+# The program sets up the rest itself, after it has checked the names and the commit.
+release: $(VENV)/.dev  ## for each release: all suites, or those in NAME='...'; continues where it was interrupted
 	exec $(BIN)/python -m tests.release $(NAME)
 
 suite: $(if $(NAME),$(FOR_TESTS))  ## lists the suites; with NAME=..., runs one and records nothing

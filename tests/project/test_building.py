@@ -369,7 +369,7 @@ def test_make_test_compiles_only_while_it_sets_up(checkout: Checkout) -> None:
     os.utime(checkout.source, ns=(edited_at, edited_at))
     assert not compiles("quick", "test", "suite", "NAME=faults")
     assert compiles("compile", "test")
-    assert compiles("release")
+    assert compiles("setup")
 
 
 def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> None:

@@ -35,6 +35,14 @@ def clean_commit() -> str:
     return git("rev-parse", "--short=12", "HEAD")
 
 
+def set_up() -> None:
+    """Install and compile what the tests need. Plain Python is not what a release ships."""
+    if subprocess.run(["make", "--silent", "setup", "bytecode"], cwd=ROOT).returncode:
+        raise CannotRun("`make setup` has failed")
+    if not any(ROOT.glob("zkd__mypyc.*.so")):
+        raise CannotRun("the results must be those of the compiled modules; see `make compile`")
+
+
 def run_suite(suite: Suite, record: Record) -> None:
     """Run the tests that have no final result. A skipped test is tried again at each call."""
 
@@ -71,12 +79,15 @@ def main(command: CommandLine) -> bool:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise CannotRun(f"another `make release` is writing to {out}") from None
+        set_up()
         try:
             for name in names:
                 run_suite(SUITES[name], records[name])
         finally:
             results = {name: record.read() for name, record in records.items()}
-            print(f"\nThe output of failed and skipped tests is in {out}/SUITE/failures.txt.\n")
+            for record in records.values():
+                if record.failures.exists():
+                    print(f"The output of failed and skipped tests: {record.failures}")
             write_report(out / "verdict.md", report(commit, results))
     return all(results[name].have_passed for name in names)
 

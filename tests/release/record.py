@@ -33,8 +33,10 @@ class Record:
             with self.failures.open("a", errors="backslashreplace") as file:
                 print(f"==== {attempt.outcome}: {attempt.test}", file=file)
                 print(output[-FAILURE_CHARS:], end="\n\n", file=file)
-        with self.attempts.open("a") as file:
-            file.write(f"\n{json.dumps(asdict(attempt))}")  # also after a line that was cut off
+        with self.attempts.open("a+b") as file:
+            file.seek(max(0, file.tell() - 1))
+            is_cut_off = file.read(1) not in (b"", b"\n")
+            file.write(b"\n" * is_cut_off + json.dumps(asdict(attempt)).encode() + b"\n")
 
     def read(self) -> Results:
         tests = json.loads(self.tests.read_text()) if self.tests.exists() else []

@@ -73,7 +73,7 @@ def test_third(): is_first("third")
     states, _ = SmallSuite(tmp_path).run(tests)
     assert list(states.values()) == [State.PASSED, State.NOT_RUN, State.NOT_RUN]
     with (tmp_path / "record/attempts.jsonl").open("a") as attempts:
-        attempts.write('\n{"test": "cut off')
+        attempts.write('{"test": "cut off')
     states, calls = SmallSuite(tmp_path).run(tests)
     assert set(states.values()) == {State.PASSED}
     assert calls == ["first", "second", "second", "third"]
@@ -93,7 +93,7 @@ def test_a_suite_that_cannot_be_collected_has_not_passed(tmp_path):
         ("skipped passed", "PASSED", False),
         ("failed failed", "FAILED", True),
         ("failed skipped", "FAILED", True),
-        ("failed", "INCOMPLETE", False),
+        ("failed", "INCOMPLETE", True),
         ("skipped", "INCOMPLETE", True),
         ("", "INCOMPLETE", False),
     ],

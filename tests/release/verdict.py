@@ -15,7 +15,7 @@ class State(Enum):
     FLAKY = "flaky"
     FAILED = "failed"
     SKIPPED = "skipped"
-    FAILED_ONCE = "to repeat"
+    FAILED_ONCE = "failed once"
     NOT_RUN = "not run"
 
 
@@ -61,12 +61,14 @@ class Results:
 
 
 def report(commit: str, suites: Mapping[str, Results]) -> str:
-    """Return a table of the suites, the tests that need attention, and the verdict."""
+    """Return a table of the begun suites, the tests to look at, and the verdict."""
     rows, lines = [], []
     for name, results in suites.items():
+        if not results.tests:
+            continue
         counts = Counter(results.states().values())
         rows.append([name, *(str(counts[state]) for state in State), f"{results.minutes:.0f}"])
-        for state in (State.FLAKY, State.SKIPPED, State.FAILED):
+        for state in (State.FLAKY, State.SKIPPED, State.FAILED_ONCE, State.FAILED):
             lines += [f"{state.value}: {test}" for test in results.having(state)]
     table = markdown(["suite", *(state.value for state in State), "test minutes"], rows)
     return "\n".join([table, "", *lines, f"{commit}: {_verdict(suites)}", ""])
