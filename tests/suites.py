@@ -55,10 +55,10 @@ def unknown(name: str) -> str:
 
 
 def table() -> str:
-    lines = ["make suite NAME=... [ARGS='...']", "", f"{'NAME':15}{'MINUTES':>7}  ITS TESTS"]
+    lines = ["make suite NAME=... [ARGS='...']", "", f"{'NAME':15}{'BUDGET':>7}  ITS TESTS"]
     lines += [f"{name:15}{suite.minutes:7}  {suite.kind}" for name, suite in SUITES.items()]
     total = sum(suite.minutes for suite in SUITES.values())
-    return "\n".join([*lines, f"{'make release':15}{total:7}"])
+    return "\n".join([*lines, f"{'make release':15}{total:7}  minutes"])
 
 
 def main(name: str | None = None, *arguments: str) -> None:

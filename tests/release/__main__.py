@@ -40,7 +40,7 @@ def set_up() -> None:
     if subprocess.run(["make", "--silent", "setup", "bytecode"], cwd=ROOT).returncode:
         raise CannotRun("`make setup` has failed")
     if not any(ROOT.glob("zkd__mypyc.*.so")):
-        raise CannotRun("the results must be those of the compiled modules; see `make compile`")
+        raise CannotRun("a release is tested with the compiled modules; see `make compile`")
 
 
 def run_suite(suite: Suite, record: Record) -> None:
