@@ -67,7 +67,7 @@ TABLE = {
     "backup": Subcommand("backup", "Back up a server, once or continuously."),
     "backup list": Subcommand("backup", "Show what a backup can restore.", "listing"),
     "backup verify": Subcommand("backup", "Verify a backup by restoring it."),
-    "undo": Subcommand("undo", "Undo the last change or the deletion of a znode."),
+    "undo": Subcommand("undo", "Undo one client's changes of a znode or a subtree."),
     "restore": Subcommand("restore", "Restore the tree or a subtree to a point in time."),
     "migrate": Subcommand("migrate", "Replace this host's Apache ZooKeeper with zkd."),
     "import": Subcommand("apache_import", "Import Apache ZooKeeper data directories.", "import_"),
@@ -133,7 +133,7 @@ _ADVICE = {
     "delete del rm deleteall rmr": "To delete a znode, run `zkd shell delete PATH`. To delete a "
     "subtree, run `zkd shell deleteall PATH`.",
     "watch follow": "To follow a znode, run `zkd shell get --follow PATH`.",
-    "revert undelete": "To undo the last change of a znode, run `zkd undo PATH`.",
+    "revert undelete": "To undo a change or a deletion, run `zkd undo PATH`.",
     "getacl setacl acl": "To read or change an ACL, run `zkd shell getAcl PATH` or "
     "`zkd shell setAcl PATH ACL`.",
 }

@@ -61,11 +61,26 @@ def print_result(as_json: bool, value: object, *lines: str) -> None:
 def confirm(question: str, mend: str) -> None:
     """Ask a question, and raise Abort unless the answer is yes. Without a terminal, raise
     OperatorError with the advice `mend`."""
-    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if not has_terminal():
         what = "nothing was changed: confirmation is required"
         raise OperatorError(what, "", mend, code="confirmation_required")
     click.confirm(question, abort=True, err=True)
     streams.note_answer()
+
+
+def has_terminal() -> bool:
+    """Whether a user can see a question and answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
+def choose(question: str, answers: Sequence[str], default: str | None = None) -> str:
+    """Ask on the terminal until the user types one of `answers`, or its first letter."""
+    by_text = {answer[0]: answer for answer in answers} | dict(zip(answers, answers, strict=True))
+    while True:
+        typed = click.prompt(question, default=default, show_default=False, err=True)
+        streams.note_answer()
+        if answer := by_text.get(typed.strip().lower()):
+            return answer
 
 
 # -- types -----------------------------------------------------------------------------------------
@@ -128,6 +143,15 @@ class MomentType(_Type):
         return time_in(text.strip(), time.time() * 1000) if self._times else None
 
 
+class _ActionName(_Type):
+    name, expected = "action", "an action like 0x1a, 0x1a..0x2f or 0x1a..0x2f,0x40..0x41"
+
+    def read(self, text: str) -> object:
+        from zkd.ops.restore.actions import read_name
+
+        return read_name(text)
+
+
 class _ZnodePath(_Type):
     name, expected = "path", "a znode path like /app/config"
 
@@ -160,6 +184,8 @@ TIME: Final = MomentType(zxids=False)
 ZXID: Final = MomentType(times=False)
 ZNODE: Final = _ZnodePath()
 """The path of a znode, without a slash at its end."""
+ACTION: Final = _ActionName()
+"""The ranges of writes that make up an action of `zkd undo`."""
 SESSION: Final = _SessionId()
 """A session id as an unsigned number."""
 FILE: Final = click.Path(path_type=Path)

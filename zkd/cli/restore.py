@@ -3,7 +3,7 @@
 The options select one of four kinds of restore. zkd/ops/restore does the work.
 
     --path or --live    _restore_running    transactions on a running server
-    --path with --undo  _undo_change        the same, to the state before a znode's last change
+    --path with --undo  _undo_change        as `zkd undo PATH --yes`
     --undo              _undo_replace       moves back the files that --replace moved aside
     otherwise           _restore_stopped    new files for a stopped server
 """
@@ -13,12 +13,10 @@ from __future__ import annotations
 import dataclasses
 import os
 import shlex
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -27,19 +25,17 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.system.termination import unwound_on_sigterm
-from zkd.base.units import hexadecimal, plural
-from zkd.cli import options, terminal
+from zkd.base.units import plural
+from zkd.cli import options
 from zkd.cli.progress import bar
+from zkd.cli.restore_live import EFFECTS, past_of, print_plan, restore_live, show_plan, warn
+from zkd.cli.undo_action import ActionUndo
 from zkd.config import Config
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
-from zkd.ops.local.processes import folder_of_server
 from zkd.ops.local.server_files import arguments_for, is_configuration
-from zkd.ops.reasons import reason_fields
-from zkd.ops.restore import live
-from zkd.ops.restore.last_change import LastChange, last_change
-from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan, Preview, Request
-from zkd.ops.restore.past import PastTree, RestoreSource
+from zkd.ops.restore.live import Request
+from zkd.ops.restore.past import RestoreSource
 from zkd.ops.restore.stopped import StoppedServer, is_running
 from zkd.plugins.trees import require_data
 from zkd.storage.files import find_log
@@ -47,13 +43,6 @@ from zkd.storage.snapshots.renewal import ZXID_MAX, Renewal, lineage_of
 from zkd.storage.snapshots.restore import ExistingData, Restored
 from zkd.storage.snapshots.undo import Undone
 from zkd.tree.paths import ROOT
-
-_EFFECTS: Final = {
-    "sessions_expire": "all sessions expire, and their ephemeral znodes are deleted",
-    "rejected_by_members": "the other members reject this member, unless they are empty or are "
-    "restored in the same way",
-}
-"""What replacing a server's data does besides changing znodes: the JSON field, and its text."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -215,6 +204,10 @@ def restore(**values: Any) -> None:
     quotas and tenant limits that are exceeded (`exceeded_limits`). No limit stops a restore.
     Checking tenants requires the CONFIG, and damage can prevent all checks (`tenants_checked`).
 
+    With --path or --live, the output also says what is still different: the znodes that do not get
+    their earlier state (`kept`), those that stay more open than they were (`more_open`), and the
+    ephemerals that open sessions have lost (`lost_ephemerals`). `exact` is true if nothing is.
+
     When SOURCE is restored to a stopped server, the default SERVER is the one that `zkd serve`
     starts in the current directory, never the installed service.
 
@@ -297,36 +290,6 @@ def _restore_running(args: RestoreArguments, server: Config, source: RestoreSour
         (show_plan if args.plan else restore_live)(past, request, args.as_json)
 
 
-@contextmanager
-def past_of(
-    source: RestoreSource, request: Request, *, plan: bool, quiet: bool
-) -> Iterator[PastTree]:
-    """Open the tree for a running server's restore, with a progress bar. Raises OperatorError."""
-    server = request.server
-    if not plan:
-        folder_of_server(server)  # fails before the long read if the server is not running
-    with ExitStack() as stack:
-        with bar(quiet) as progress:
-            past = stack.enter_context(source.opened(server, request.below, progress, partial=True))
-        yield past
-
-
-@contextmanager
-def before_last_change(
-    request: Request, *, plan: bool, quiet: bool
-) -> Iterator[tuple[PastTree, Request, LastChange]]:
-    """Yield the tree before the last change of the requested znode, the request that undoes only
-    that change, and the change. Raises OperatorError."""
-    server = request.server
-    require_data(server)
-    if not plan:
-        folder_of_server(server)  # fails before the long search if the server is not running
-    change = last_change(server, request.below)
-    with past_of(change.source, request, plan=plan, quiet=quiet) as past:
-        change.require_restorable(past, server)
-        yield past, dataclasses.replace(request, only_znode=not change.is_deletion), change
-
-
 def _server_of_undo(args: RestoreArguments) -> RestoreArguments:
     """Take a single argument of --undo as SERVER, unless it can be a replaced-* directory."""
     if args.given is None or (not args.path and args.given.is_dir()):
@@ -345,13 +308,8 @@ def _undo_change(args: RestoreArguments) -> None:
             "--path with --undo finds the point in time in the server's history: omit SOURCE, "
             "--at, --before, --from-backup, --timeline and --only-missing"
         )
-    plan, as_json = args.plan, args.as_json
-    opened = before_last_change(args.request(args.target.files), plan=plan, quiet=as_json)
-    with opened as (past, request, change):
-        click.echo(f"{'would undo' if plan else 'undoing'} {printable(str(change))}", err=as_json)
-        if change.warning is not None:
-            warn(change.warning)
-        (show_plan if plan else restore_live)(past, request, as_json)
+    request = args.request(args.target.files)
+    ActionUndo(request, plan=args.plan, yes=True, as_json=args.as_json).run(None)
 
 
 def _plan_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
@@ -382,7 +340,7 @@ def _restore_stopped(args: RestoreArguments, server: Config, source: RestoreSour
             click.echo(f"and {done.replayed} later transactions from the log")
         _print_files(server, done)
         if expire:
-            click.echo(_EFFECTS["sessions_expire"])
+            click.echo(EFFECTS["sessions_expire"])
         if any(find_log(folder).exists() for folder in done.moved):
             way_back = shlex.join(["zkd", "restore", "--undo", *arguments_for(server)])
             click.echo(f"to undo: {way_back}")
@@ -409,11 +367,6 @@ def _undo_replace(args: RestoreArguments) -> None:
         _print_files(server, done, continues=done.refusal is None)
     if done.refusal is not None:
         raise done.refusal
-
-
-def warn(text: str) -> None:
-    """Print a warning of a restore on standard error."""
-    click.echo(f"warning: {printable(text)}", err=True)
 
 
 def _report(server: Config, done: Restored | Undone) -> dict[str, Any]:
@@ -464,136 +417,3 @@ def _print_succession(
             "if that ensemble is still in use, run this before starting the server: zkd ensemble "
             f"fork {config}"
         )
-
-
-def show_plan(past: PastTree, request: Request, as_json: bool) -> None:
-    """Print what a restore of a running server would change. Raises OperatorError."""
-    with live.previewed(past, request) as preview:
-        print_plan(preview, as_json)
-
-
-def print_plan(
-    preview: Preview,
-    as_json: bool,
-    fields: Mapping[str, Any] | None = None,
-    limit: int | None = None,
-) -> None:
-    """Print a plan. The JSON object also gets `fields`; the text lists at most `limit` znodes."""
-    past, request, plan, refusal = preview.past, preview.request, preview.plan, preview.refusal
-    effects = {
-        "sessions_expire": preview.sessions_expire,
-        "rejected_by_members": preview.rejected_by_members,
-    }
-    if as_json:
-        head = _live_report(past, request, plan, plan.counts)
-        head |= reason_fields("refusal", refusal) | effects | dict(fields or {})
-        steps = ({"op": verb, "path": path} for verb, path in plan.steps())
-        options.print_json_with_list(head, "plan", steps)
-        return
-    for verb, path in islice(plan.steps(), limit):
-        print(verb, printable(path))
-    if limit is not None and plan.counts.total() > limit:
-        print(f"... and {plan.counts.total() - limit} more (--plan shows all)")
-    _print_warnings(plan, request)
-    for effect in filter(effects.get, effects):
-        print(f"warning: {_EFFECTS[effect]}")
-    what = "the missing znodes from the state" if request.only_missing else "the state"
-    _print_summary(f"plan to restore {what} at {past}", past, plan.counts)
-    if refusal is not None:
-        terminal.tell(f"warning: this restore would currently be refused: {refusal}")
-
-
-def restore_live(past: PastTree, request: Request, as_json: bool) -> None:
-    """Plan the restore of a running server, and carry it out. Raises OperatorError."""
-    with live.prepared(past, request) as job:
-        carry_out(job, as_json, {}, warns=True)
-
-
-def carry_out(
-    job: live.LiveRestore, as_json: bool, fields: Mapping[str, Any], *, warns: bool
-) -> None:
-    """Print the rollback command, restore, and print the result. The JSON object also gets
-    `fields`. `warns`: the plan's warnings are printed too. Raises OperatorError."""
-    past, request = job.past, job.request
-    if not as_json:
-        if job.way_back is not None:
-            click.echo(f"to undo: {printable(job.way_back)}")
-            if request.only_znode:
-                click.echo("that command is valid until the znode changes again")
-        if warns:
-            _print_warnings(job.plan, request)
-    try:
-        with bar(as_json) as progress:
-            counts = job.carry_out(progress)
-    except KeyboardInterrupt as interrupt:
-        if as_json and job.way_back is not None:
-            interrupt.add_note(f"to undo: {job.way_back}")
-        raise
-    zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
-    if as_json:
-        report = _live_report(past, request, job.plan, counts)
-        options.print_json(report | zxids | {"undo": job.way_back, **fields})
-    else:
-        path = printable(request.below)
-        what = f"{path} as it was"
-        what = f"the missing znodes of {path} from the state" if request.only_missing else what
-        _print_summary(f"restored {what} at {past}", past, counts)
-    if job.plan.omitted:
-        terminal.tell(
-            f"warning: skipped {plural(len(job.plan.omitted), 'znode')} with omitted values "
-            "(history.omit); restore from a backup or a snapshot to get them back"
-        )
-        raise SystemExit(1)
-
-
-def _print_warnings(plan: Plan, request: Request) -> None:
-    """Print what a restore leaves out, and what it does besides its writes."""
-    _print_ephemerals(plan, request)
-    for path in plan.omitted:
-        print(f"skip {printable(path)}: the history omits its value (history.omit)")
-    for consequence in (*plan.widened, *plan.exceeded):
-        print(f"warning: {consequence}")
-    if plan.damage is not None:
-        print(f"warning: the limits were not checked: {printable(plan.damage)}; see `zkd check`")
-    if live.has_unknown_tenants(request.server):
-        print("warning: the limits of tenants were not checked; specify the server's CONFIG")
-
-
-def _print_ephemerals(plan: Plan, request: Request) -> None:
-    """Name the ephemerals that are in the way, and what happens to them."""
-    for path, session in plan.ephemerals.items():
-        whose = f"session {hexadecimal(session)}"
-        if request.delete_ephemerals:
-            print(f"warning: {whose} is not notified that it loses {printable(path)}")
-        else:
-            print(f"keep {printable(path)} and its ancestors: {whose} owns it")
-
-
-def _print_summary(head: str, past: PastTree, counts: Counter[str]) -> None:
-    numbers = f"{counts[CREATE]} created, {counts[CHANGE]} changed, {counts[DELETE]} deleted"
-    click.echo(f"{head}: {numbers}")
-    for remark in past.remarks():
-        click.echo(remark, err=True)
-
-
-def _live_report(
-    past: PastTree, request: Request, plan: Plan, counts: Counter[str]
-) -> dict[str, Any]:
-    ephemerals = [
-        {"path": path, "session": hexadecimal(session)} for path, session in plan.ephemerals.items()
-    ]
-    return {
-        "source": past.where,
-        "zxid": hex(past.reader.zxid),
-        **past.chosen(),
-        "path": request.below,
-        "created": counts[CREATE],
-        "changed": counts[CHANGE],
-        "deleted": counts[DELETE],
-        "omitted": plan.omitted,
-        "widened_acls": [dataclasses.asdict(acl) for acl in plan.widened],
-        "exceeded_limits": [dataclasses.asdict(limit) for limit in plan.exceeded],
-        "tenants_checked": not (plan.damage or live.has_unknown_tenants(request.server)),
-        "ephemerals_kept": [] if request.delete_ephemerals else ephemerals,
-        "ephemerals_deleted": ephemerals if request.delete_ephemerals else [],
-    }

@@ -15,7 +15,7 @@ from zkd.cli.progress import bar
 from zkd.cli.tables import show
 from zkd.ops.client.access import connected, longest_request
 from zkd.ops.client.requests import REQUEST_MAX
-from zkd.ops.client.subtree import exporting, importing, scanning
+from zkd.ops.client.subtree import exporting, importing, lines, scanning, writing
 from zkd.ops.client.subtree.counters import STEPS_MAX
 from zkd.ops.client.subtree.exporting import names_files, stored_subtree, znode_of
 from zkd.ops.client.subtree.usage import Usages
@@ -23,6 +23,13 @@ from zkd.ops.client.subtree.writing import SubtreeWriter
 from zkd.ops.client.target import Target
 from zkd.ops.client.text import explain, some_of
 
+_KEPT = {
+    writing.EXISTS: "where the data or the ACL differs from the source; --overwrite replaces them",
+    writing.UNREADABLE: "which this session may not read, and so cannot compare",
+    lines.EPHEMERAL: "because an ephemeral znode belongs to its client",
+    writing.NOT_EMPTY: "because of an ephemeral descendant",
+}
+"""Why an import leaves a znode that differs from its file."""
 _SERVER = options.server(options.SESSION_S)
 _FROM = click.option("--from", "files", type=click.Path(exists=True), hidden=True)
 _EPHEMERALS = click.option(
@@ -116,7 +123,8 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 )  # fmt: skip
 @options.as_json(
     "Print a JSON object with path, plan, created, changed, left_alone, deleted, "
-    "ephemerals_skipped and counters_advanced."
+    "ephemerals_skipped and counters_advanced. kept, skipped, unreadable and counters_behind list "
+    "what is still different, and exact is true if nothing is."
 )
 def import_(
     file: str,
@@ -138,8 +146,9 @@ def import_(
     held in memory, about 150 MB per million znodes.
 
     The parent of the subtree's root must exist. Existing znodes are not changed without
-    --overwrite. Znodes are created in transactions of up to 500, which clients see one by one. TTLs
-    start again. After an interruption, run the same command again.
+    --overwrite, and the command names those that differ from FILE. Znodes are created in
+    transactions of up to 500, which clients see one by one. TTLs start again. After an
+    interruption, run the same command again.
 
     Sequence counters are advanced last, also on existing znodes, so that no sequential name is used
     twice. Start the application only after the import. Each step creates and deletes a child, which
@@ -182,7 +191,7 @@ def import_(
             tell=tell,
             max_request=limit,
         )
-    _tell_counts(writer, as_json=as_json)
+    _tell_counts(writer, [], as_json=as_json)
     if contents.lacks_counters and counters != importing.RESET:
         terminal.tell(
             "warning: this export has no sequence counters, so they continue after the highest "
@@ -200,7 +209,7 @@ def import_(
 @options.recursive("Also copy the znodes below SOURCE.", old=["-r"])
 @_EPHEMERALS
 @_COUNTERS
-@options.as_json("Print the counts as a JSON object.")
+@options.as_json("Print a JSON object like that of `zkd subtree import`.")
 def cp(
     source: str,
     destination: str,
@@ -228,7 +237,7 @@ def cp(
             ephemerals=ephemerals != "skip",
             mode=counters,
         )
-    _tell_counts(writer, as_json=as_json)
+    _tell_counts(writer, refused, as_json=as_json)
     is_behind = _tell_counters_behind(writer, "delete the copy and repeat this")
     _tell_refused(refused)
     if is_behind:
@@ -319,14 +328,31 @@ def _tell_counters_behind(writer: SubtreeWriter, remedy: str) -> bool:
     return bool(errors)
 
 
-def _tell_counts(writer: SubtreeWriter, *, as_json: bool) -> None:
-    """Print what a writer has done, or would do."""
+def _tell_counts(writer: SubtreeWriter, refused: list[str], *, as_json: bool) -> None:
+    """Print what a writer has done or would do, and what is still different. `refused`: the znodes
+    of the source that an ACL hides."""
     counts = writer.counts
     if as_json:
-        options.print_json({"path": writer.top, "plan": writer.plan} | asdict(counts))
+        behind = [error.path for error in writer.counters_behind]
+        remains = {
+            "kept": [{"path": path, "reason": reason} for path, reason in writer.kept.items()],
+            "skipped": writer.skipped,
+            "unreadable": refused,
+            "counters_behind": [*behind, *writer.counters_below_names],
+        }
+        head = {"path": writer.top, "plan": writer.plan} | asdict(counts)
+        options.print_json(head | remains | {"exact": not any(remains.values())})
         return
     parts = [f"{counts.created} created", f"{counts.changed} changed"]
     parts += [f"{counts.deleted} deleted", f"{counts.left_alone} unchanged"]
     if counts.ephemerals_skipped:
         parts.append(f"{counts.ephemerals_skipped} ephemerals skipped")
     click.echo(f"{'planned: ' if writer.plan else ''}{', '.join(parts)}")
+    for reason, text in _KEPT.items():
+        if paths := [path for path, own in writer.kept.items() if own == reason]:
+            terminal.tell(f"still different: kept {some_of(paths)}, {text}")
+    if writer.skipped:
+        terminal.tell(
+            f"still different: skipped the ephemeral {some_of(writer.skipped)}; only a client's "
+            "session can own an ephemeral znode"
+        )

@@ -1,13 +1,12 @@
-"""`zkd undo`: the restore of a subtree from the server's history, with a plan and a question."""
+"""`zkd undo`: takes back one client's action, or all changes of a subtree since a point in time."""
 
 from __future__ import annotations
 
 import os
 import shlex
 import sys
-from contextlib import ExitStack, redirect_stdout
+from contextlib import redirect_stdout
 from dataclasses import replace
-from typing import Any, Final
 
 import click
 
@@ -15,27 +14,31 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
 from zkd.base.system.termination import unwound_on_sigterm
-from zkd.base.units import plural
-from zkd.cli import options, restore, terminal
-from zkd.cli.past_trees import data_lines
-from zkd.ops.archive.changes import HistoryEntry
-from zkd.ops.archive.history import Moment, time_text
+from zkd.cli import options, restore_live, undo_text
+from zkd.cli.restore_live import LINES_SHOWN
+from zkd.cli.undo_action import KEEP_NEWER, TAKE_OLDER, ActionUndo
+from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.member_callers import with_callers
-from zkd.ops.reasons import reason_fields
 from zkd.ops.restore import live, undoing
+from zkd.ops.restore.actions import WriteRange
 from zkd.ops.restore.live import Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.plugins.trees import require_data
-
-LINES_SHOWN: Final = 20
-CHARACTERS_SHOWN: Final = 400
-"""The limits of the list of znodes, and of the differences of a value. --plan has none."""
 
 
 @click.command()
 @click.argument("path", type=options.ZNODE)
 @options.server()
+@click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
+@click.option(
+    "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),
+    help="The state for a znode that another client has written since. [default: ask on a "
+    "terminal, otherwise newer]",
+)  # fmt: skip
+@click.option(
+    "--take-older", "older", type=options.ZNODE, multiple=True, metavar="PATH",
+    help="Take the older state in the conflict at this znode; may be repeated.",
+)  # fmt: skip
 @options.at("Undo all changes of the subtree after this point in time.")
 @options.before("Undo all changes of the subtree from this transaction on.")
 @options.timeline()
@@ -48,6 +51,9 @@ CHARACTERS_SHOWN: Final = 400
 def undo(
     path: str,
     target: Target,
+    action: list[WriteRange] | None,
+    conflicts: str | None,
+    older: tuple[str, ...],
     at: Moment | None,
     before: Moment | None,
     timeline: str | None,
@@ -56,27 +62,42 @@ def undo(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Undo the last change or the deletion of the znode PATH.
+    """Undo what one client did at and below PATH, and keep what others have done since.
 
-    The command shows what it would undo and who did it, and asks for confirmation. Without a
-    terminal, add --yes. Run it on the host of a running server, as root or as the server's user.
+    The command lists the recent actions, such as a recursive delete, an import or a multi. It shows
+    the plan for one of them, and asks for confirmation. Without a terminal, add --yes. Run it on
+    the host of a running server, as root or as the server's user. SERVER may be a client's connect
+    string, and PATH is then relative to its chroot.
 
-    If the last change of PATH set its data or ACL, only that znode is restored, so a second undo
-    repeats the change. If PATH was deleted, its subtree is restored as it was before that session's
-    consecutive deletions in it, at most 10 s apart. A creation is not undone.
+    Without --action, the command proposes the last change or the deletion of PATH itself. If the
+    history suggests another mistake, a terminal asks which action is meant. A script then gets the
+    list (`actions` in JSON) and the exit status 2.
 
-    With --at or --before, the whole subtree returns to that point in time, and newer znodes are
-    deleted.
+    An action's name has ranges of zxids, separated by commas. FIRST..LAST stands for the writes of
+    the session that wrote FIRST. Without LAST, the range has all later writes of that session.
+
+    With --at or --before, the whole subtree returns to that point in time instead. That undoes the
+    writes of all clients, and deletes newer znodes.
 
     The writes, the exit status and the JSON fields are those of `zkd restore --path`. In addition,
-    `authors` lists the ten sessions with the most changes, and `other_changes` counts the rest.
+    `authors` lists the ten sessions with the most changes, and `other_changes` counts the rest. For
+    an action, `action` has its name, `conflicts` has the `chosen` state of each conflict, and
+    `overwritten` lists the znodes in which a client's write was lost while the command ran. The
+    first 100 conflicts also have their `newer` and `older` states.
     """
     moment = at or before
     if at and before:
         raise click.UsageError("specify either --at or --before, not both")
     if moment is None and (only_missing or timeline):
         raise click.UsageError("--only-missing and --timeline require --at or --before")
+    if moment is not None and (action or conflicts or older):
+        raise click.UsageError(
+            "--at and --before undo the writes of all clients: omit --action, --conflicts and "
+            "--take-older"
+        )
     _check_server(path, target)
+    target, chroot = target.on_this_host()
+    path, *older_paths = ((chroot + own).rstrip("/") or "/" for own in (path, *older))
     request = Request(
         target.files,
         path,
@@ -85,21 +106,15 @@ def undo(
         delete_ephemerals=False,
         is_undo=True,
     )
-    with ExitStack() as stack:
-        if moment is None:
-            opened = restore.before_last_change(request, plan=plan, quiet=as_json)
-            past, request, change = stack.enter_context(opened)
-            what, warning = str(change), change.warning
-        else:
-            require_data(request.server)
-            source = RestoreSource(None, False, moment, timeline)
-            past = stack.enter_context(restore.past_of(source, request, plan=plan, quiet=as_json))
-            kind = "deletions" if only_missing else "changes"
-            what, warning = f"the {kind} at and below {path} after 0x{past.reader.zxid:x}", None
+    if moment is None:
+        ActionUndo(request, plan, yes, as_json, conflicts, set(older_paths)).run(action)
+        return
+    require_data(request.server)
+    source = RestoreSource(None, False, moment, timeline)
+    with restore_live.past_of(source, request, plan=plan, quiet=as_json) as past:
         verb = "undoing" if yes and not plan else "would undo"
-        click.echo(f"{verb} {printable(what)}", err=as_json)
-        if warning is not None:
-            restore.warn(warning)
+        what = f"{'deletions' if only_missing else 'changes'} at and below {printable(path)}"
+        click.echo(f"{verb} the {what} after 0x{past.reader.zxid:x}", err=as_json)
         if plan:
             _show_plan(past, request, as_json)
         else:
@@ -126,7 +141,7 @@ def _show_plan(past: PastTree, request: Request, as_json: bool) -> None:
         authors = _authors(preview)
         if not as_json:
             _print_changes(preview, authors, whole=True)
-        restore.print_plan(preview, as_json, _fields(authors))
+        restore_live.print_plan(preview, as_json, undo_text.author_fields(authors))
 
 
 def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
@@ -138,66 +153,26 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
         if asks or not as_json:
             with redirect_stdout(sys.stderr if asks else sys.stdout):  # beside the question
                 _print_changes(preview, authors, whole=False)
-                restore.print_plan(preview, as_json=False, limit=LINES_SHOWN)
+                restore_live.print_plan(
+                    preview, as_json=False, limit=LINES_SHOWN, with_remains=asks
+                )
     if asks:
         options.confirm("Undo this?", "add --yes to carry out this plan")
     with live.prepared(past, request) as job:
         if not yes:
             undoing.require_unchanged(preview.plan, job.plan, request.below)
-        restore.carry_out(job, as_json, _fields(authors), warns=False)
+        restore_live.carry_out(job, as_json, undo_text.author_fields(authors), warns=False)
 
 
 def _authors(preview: Preview) -> undoing.Authors:
-    authors, server = undoing.authors_of(preview, restore.warn), preview.request.server
-    if not server.history_ask:
-        return authors
-    asked = with_callers(authors.last, server, server.history_ask, terminal.tell)
-    return replace(authors, last=list(asked))
+    authors = undoing.authors_of(preview, restore_live.warn)
+    return replace(authors, last=undo_text.asking_members(authors.last, preview.request.server))
 
 
 def _print_changes(preview: Preview, authors: undoing.Authors, *, whole: bool) -> None:
     """Print the authors, and for a single znode how the undo changes its value."""
-    for entry in authors.last:
-        count = authors.counts[entry.session]
-        when = f"{'the last ' * (count > 1)}at {time_text(entry.time_ms)}"
-        terminal.say(f"{plural(count, 'change')} by {_client(entry)}, {when}")
-        if entry.caller is None and entry.author_unknown is not None:
-            terminal.say(f"    {entry.author_unknown.text}")
-    if authors.other_changes:
-        print(f"{plural(authors.other_changes, 'change')} by other sessions")
-    plan, request = preview.plan, preview.request
-    is_single = request.only_znode or all(
-        step == (live.CHANGE, request.below) for step in plan.steps()
-    )
-    if not (is_single and plan.size) or plan.omitted:
-        return
-    lines = data_lines(*undoing.values_of(preview))
-    shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:LINES_SHOWN]]
-    if shown:
-        print("the undo changes the data:", *shown, sep="\n    ")
-    if shown != lines:
-        print("    ... (--plan shows all)")
-
-
-def _client(entry: HistoryEntry) -> str:
-    if entry.by_server:
-        return "the server"
-    caller = entry.caller
-    known = " from ".join(filter(None, (caller.identity, caller.address))) if caller else ""
-    return f"{known or 'an unknown client'} (session {entry.session:#x})"
-
-
-def _fields(authors: undoing.Authors) -> dict[str, Any]:
-    named = [
-        {
-            "session": hex(entry.session),
-            "address": entry.caller and entry.caller.address,
-            "identity": entry.caller and entry.caller.identity,
-            **reason_fields("author_unknown", entry.author_unknown),
-            "changes": authors.counts[entry.session],
-            "zxid": hex(entry.zxid),
-            "time": time_text(entry.time_ms),
-        }
-        for entry in authors.last
-    ]
-    return {"authors": named, "other_changes": authors.other_changes}
+    undo_text.print_authors(authors)
+    plan = preview.plan
+    is_single = all(step == (live.CHANGE, preview.request.below) for step in plan.steps())
+    if is_single and plan.size and not plan.omitted:
+        undo_text.print_values(*undoing.values_of(preview), whole=whole)

@@ -87,7 +87,7 @@ def database_files(path: Path) -> list[Path]:
 def find_log(folder: Path) -> Path:
     """Return the log's path in dataLogDir: log.db, its former name, if only that file exists."""
     path, old = folder / LOG_NAME, folder / OLD_LOG_NAME
-    return old if old.exists() and not path.exists() else path
+    return old if not path.exists() and old.exists() else path
 
 
 def find_mark(folder: Path) -> Path:

@@ -43,6 +43,12 @@ def is_below(path: str, parent: str) -> bool:
     return f"{path}/".startswith(f"{parent.rstrip('/')}/")
 
 
+def upwards(path: str) -> list[str]:
+    """Return `path` and the paths above it, the root last."""
+    ends = [at for at in range(len(path) - 1, 0, -1) if path[at] == "/"]
+    return [path, *[path[:at] for at in ends], ROOT] if path != ROOT else [ROOT]
+
+
 def parent_and_name(path: str) -> tuple[str, str]:
     """Return (parent, name). Only a missing slash or a NUL raises ClientRefusal(BAD_ARGUMENTS)."""
     slash = path.rfind("/")

@@ -14,10 +14,10 @@ import pytest
 
 from tests.harness.admin import ON, STREAM, Api, Listener, began, port_of
 from tests.harness.waiting import until
+from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.plugins.formats import ZkdFormat
 from zkd.plugins.trees import CurrentTree
-from zkd.server.admin.console import past
 from zkd.storage.files import find_log
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.reader import TreeReader, subtree
@@ -89,7 +89,7 @@ def test_a_snapshot_of_a_long_log_is_written_and_verified_in_slices(
 
 def test_the_log_is_read_backwards_in_slices(large: Server) -> None:
     with little_memory(), closing(ServerTimeline(large.data_dir, large.data_dir)) as timeline:
-        parts = past.parts(timeline, 0, timeline.committed)
+        parts = scanning.parts(timeline, 0, timeline.committed)
         zxids = [zxid for part in parts for zxid in range(part.last, part.after, -1)]
         assert zxids == list(range(timeline.committed, 0, -1))
 

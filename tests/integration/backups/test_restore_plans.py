@@ -20,7 +20,7 @@ from tests.harness.errors import assert_fails
 from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.cli.restore import _EFFECTS
+from zkd.cli.restore_live import EFFECTS
 from zkd.ops.restore.consequences import Gain, WidenedAcl
 from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.storage.database import PAGE_BYTES
@@ -184,8 +184,8 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
     try:
         assert report(run_zkd, *plan, "--live")["refusal"] is not None
         text = run_zkd(*plan, "--replace")[1]
-        assert f"delete /later/lock\ndelete /later\nwarning: {_EFFECTS['sessions_expire']}" in text
-        assert _EFFECTS["rejected_by_members"] not in text
+        assert f"delete /later/lock\ndelete /later\nwarning: {EFFECTS['sessions_expire']}" in text
+        assert EFFECTS["rejected_by_members"] not in text
         assert not report(run_zkd, *plan, "--replace", "--keep-sessions")["sessions_expire"]
         kept = report(run_zkd, *plan, "--keep-log")
         assert (kept["plan"], kept["sessions_expire"], kept["refusal"]) == ([], False, None)
@@ -200,7 +200,7 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
         member.write_text(f"{config.read_text()}initLimit=10\nsyncLimit=5\n{''.join(lines)}")
         (server.data_dir / "myid").write_text("1")
         text = run_zkd("restore", snapshot, member, "--replace", "--plan")[1]
-        assert f"warning: {_EFFECTS['rejected_by_members']}" in text
+        assert f"warning: {EFFECTS['rejected_by_members']}" in text
     finally:
         (server.data_dir / "myid").unlink(missing_ok=True)
         server.start()

@@ -17,6 +17,7 @@ from tests.harness.errors import assert_facts
 from tests.integration.conftest import RunZkd
 from tests.integration.console.old_values import forget_history
 from zkd.config import load
+from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.errors import ApiError
@@ -173,7 +174,8 @@ def test_an_aversion_of_zero_opens_no_page_of_changes(running: Server, alice: Ka
     call.caller.may_read = lambda *every, path: set(every) <= {None, WORLD_ALL}
     call.caller.may_read_everything = lambda: False
     with closing(ServerTimeline(running.data_dir, running.data_dir)) as timeline:
-        page = [one for step, _ in past.backwards(timeline, "/reset", 0, zxid) for one in step][:1]
+        steps = scanning.backwards(timeline, "/reset", 0, zxid)
+        page = [one for step, _ in steps for one in step][:1]
         assert [one.op for one in page] == ["setData"]
         assert history_routes._readable(call, timeline, page, node, is_newest=False) == []
 

@@ -211,6 +211,73 @@ def test_the_undo_of_an_entry_leaves_the_changes_of_other_entries(
     assert alice.code("GET", "/restore", path=top, zxid=zxid, until=zxid) == "bad_request"
 
 
+def undo_action(api: Api, path: str, **decisions: str) -> Any:
+    """Undo the action of the newest deletion at or below a path."""
+    entry = api.get("/history/subtree", path=path, op="delete")["changes"][0]
+    query = {"path": entry["action_path"], "action": entry["action"], **decisions}
+    plan = api.get("/restore", **query)
+    return api.send("POST", "/restore", {"plan": plan["plan"]}, **query).json
+
+
+def test_an_action_is_undone_with_its_conflicts_in_the_open(
+    running: Server, client: KazooClient, alice: Api
+) -> None:
+    client.create("/incident", b"settings", ALICE_ONLY)
+    for name in "abc":
+        client.create(f"/incident/{name}", b"old", ALICE_ONLY)
+    client.create("/incident/member", ephemeral=True)
+    login = {"auth_data": [("digest", "alice:a")]}
+    running.client(**login).delete("/incident/c")
+    running.client(**login).delete("/incident", recursive=True)
+    for name in "ab":
+        client.create(f"/incident/{name}", b"new", makepath=True)
+
+    done = undo_action(alice, "/incident", older="/incident/b")
+    assert [client.get(f"/incident/{name}")[0] for name in "abc"] == [b"new", b"old", b"old"]
+    assert (client.get("/incident")[0], client.get_acls("/incident")[0]) == (
+        b"settings",
+        ALICE_ONLY,
+    )
+    conflict = done["conflicts"][0]
+    assert [conflict[side]["data"] for side in ("newer", "older")] == ["bmV3", "b2xk"]
+    assert done["kept"] == [{"path": "/incident/a", "reason": "newer"}]
+    assert [one["path"] for one in done["more_open"]] == ["/incident/a"]
+    (lost,) = done["lost_ephemerals"]
+    assert (lost["session"], done["exact"]) == (hex(client.client_id[0]), False)
+    assert lost["address"].startswith("127.0.0.1:")
+    assert undo_action(alice, "/incident", conflicts="older")["changed"] == 1
+    assert client.get("/incident/a")[0] == b"old"
+    for query in ({"action": "now"}, {"action": "0x1", "zxid": "0x1"}, {}):
+        assert alice.code("GET", "/restore", path="/incident", **query) == "bad_request"
+
+
+def test_an_action_neither_shows_nor_writes_a_state_that_the_caller_may_not_read(
+    running: Server, client: KazooClient, bob: Api
+) -> None:
+    for name in ("open", "was-closed", "is-closed", "closed", "closed/hidden"):
+        acl = ALICE_ONLY if name in ("was-closed", "closed") else OPEN_ACL_UNSAFE
+        client.create(f"/private/{name}", b"secret", acl, makepath=name == "open")
+    client.create("/private/closed/hidden-lock", ephemeral=True)
+    running.client(auth_data=[("digest", "alice:a")]).delete("/private", recursive=True)
+    client.create("/private/was-closed", b"new", makepath=True)
+    client.create("/private/is-closed", b"secret, too", ALICE_ONLY)
+    done = undo_action(bob, "/private", conflicts="older")
+    assert (done["created"], done["changed"], done["exact"]) == (1, 0, False)
+    assert done["conflicts"] == done["lost_ephemerals"] == []
+    assert "hidden" not in str(done)
+    assert client.get("/private/was-closed")[0] == b"new"
+
+
+def test_the_console_undoes_no_part_of_a_multi(client: KazooClient, alice: Api) -> None:
+    multi = client.transaction()
+    for name in "ab":
+        multi.set_data(client.create(f"/paired/{name}", makepath=True), b"new")
+    multi.commit()
+    action = alice.get("/history/subtree", path="/paired/a")["changes"][0]["action"]
+    answer = alice.send("GET", "/restore", path="/paired/a", action=action).json
+    assert (answer["code"], "/paired." in answer["error"]) == ("refused", True)
+
+
 def test_the_undo_of_a_value_names_its_new_readers(client: KazooClient, alice: Api) -> None:
     client.create("/published", b"secret", ALICE_ONLY)
     zxid = now(client)

@@ -24,6 +24,7 @@ from zkd.config import Config, holder, running
 from zkd.ops.client import addresses
 from zkd.ops.client.access import Access
 from zkd.ops.client.profile import Profile
+from zkd.ops.client.text import checked
 from zkd.ops.local import listeners
 from zkd.ops.local.server_files import folders_of, has_tree, is_binary
 from zkd.storage.database import leaving_no_trace
@@ -128,6 +129,11 @@ class Target(Access):
             and not self.names_data
             and addresses.config_in(self.given) is None
         ):
+            if len((parts := addresses.split(self.hosts))[0]) > 1 or parts[1]:
+                mend = "specify HOST:PORT of the server on this host"
+                mend += f", and put {parts[1]} before each znode's path" * bool(parts[1])
+                what = "this command takes neither several servers nor a chroot"
+                raise OperatorError(what, self.given, mend, code="invalid_address")
             return listeners.folder_of(*addresses.address_of(self.hosts))
         if self.is_named or self._profile.config is not None or self._profile.servers is None:
             return _sockets_of(self.files)
@@ -145,6 +151,32 @@ class Target(Access):
         raise OperatorError(
             "no server of the profile is running on this host, or this user cannot access it",
             str(self._profile.path),
+            "run the command on a server's host, as the server's user or as root",
+            code="not_running",
+        )
+
+    def on_this_host(self) -> tuple[Target, str]:
+        """If SERVER is a connect string, return the first of its servers that runs on this machine,
+        and its chroot. Otherwise return this target and an empty text."""
+        given = self.given
+        if not given or self.path is not None or not {",", "/"} & set(given):
+            return self, ""
+        servers, chroot = addresses.split(given)
+        is_address = any(":" in server for server in servers) or addresses.is_host(servers[0])
+        if not is_address:
+            return self, ""
+        chroot = checked(chroot.rstrip("/") or "/").rstrip("/")
+        reasons = []
+        for server in servers:
+            try:
+                listeners.folder_of(*addresses.address_of(self.with_ports(server)))
+            except OperatorError as error:
+                reasons.append(f"{server}: {error.what}")
+            else:
+                return replace(self, given=self.with_ports(server)), chroot
+        raise OperatorError(
+            f"none of these servers is running on this host ({'; '.join(reasons)})",
+            given,
             "run the command on a server's host, as the server's user or as root",
             code="not_running",
         )

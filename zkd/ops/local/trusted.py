@@ -56,7 +56,8 @@ class TrustedSession:
         self._replies = self._socket.makefile("rb")
         try:
             self._send(ConnectRequest(0, 0, timeout_ms, *resumed, False).encode())
-            self._timeout_ms = ConnectResponse.from_bytes(self._frame()).timeOut
+            response = ConnectResponse.from_bytes(self._frame())
+            self.id, self._timeout_ms = response.sessionId, response.timeOut
             if self._timeout_ms <= 0:
                 raise SessionRefused("the ensemble has refused the session", "this server", mend)
         except OperatorError:

@@ -21,7 +21,7 @@ from zkd.tree import acl as acls
 from zkd.tree import quota
 from zkd.tree.acl_change import gained
 from zkd.tree.base import SubtreeCount
-from zkd.tree.paths import QUOTA, parent_and_name
+from zkd.tree.paths import QUOTA, parent_and_name, upwards
 from zkd.tree.tenants import Tenant
 
 HARD_QUOTA: Final = "hard_quota"
@@ -138,7 +138,7 @@ def exceeded_limits(
     by_quota: dict[str, _Growth] = defaultdict(_Growth)
     by_tenant: dict[Tenant, _Growth] = defaultdict(_Growth)
     for change in changes("") if new or owners else ():
-        above = list(_upwards(change.path))
+        above = upwards(change.path)[:-1]
         if prefix := next((path for path in above if path in new), None):
             by_quota[prefix].add(change)
         if tenant := next((owners[path] for path in above if path in owners), None):
@@ -184,12 +184,6 @@ def _quotas(values: dict[str, bytes | None]) -> dict[str, quota.QuotaLimits]:
         for parent, name, data in places
         if name == quota.LIMITS_NODE and data and (prefix := quota.subtree_of(parent))
     }
-
-
-def _upwards(path: str) -> Iterator[str]:
-    while path:
-        yield path
-        path = path.rpartition("/")[0]
 
 
 def _usage(present: CurrentTree, top: str) -> tuple[int, int]:

@@ -9,15 +9,16 @@ child has saved from replacement. What else clients write during the restore sta
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import shlex
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkd.base.errors import OperatorError, Reason
 from zkd.base.jute.codec import int_at
@@ -34,6 +35,7 @@ from zkd.ops.local.processes import committed_of, folder_of_server, may_be_membe
 from zkd.ops.local.server_files import arguments_for
 from zkd.ops.local.tenants import tenants_at
 from zkd.ops.local.trusted import HEADER_BYTES
+from zkd.ops.restore import aftermath
 from zkd.ops.restore.consequences import (
     ExceededLimit,
     WidenedAcl,
@@ -41,7 +43,9 @@ from zkd.ops.restore.consequences import (
     exceeded_limits,
     gains,
 )
+from zkd.ops.restore.merging import is_same_content
 from zkd.ops.restore.past import PastTree, require_same_ensemble
+from zkd.ops.restore.remains import EXISTS, OTHER_TYPE, Remains
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.plugins.trees import CurrentTree
 from zkd.storage.database import leaving_no_trace
@@ -53,7 +57,8 @@ from zkd.storage.treefile.named import NamedRow, node_at
 from zkd.storage.treefile.reader import RowSource
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import ephemeral, rewrite
-from zkd.tree.paths import ROOT, parent_and_name
+from zkd.tree.paths import CONFIG, QUOTA, ROOT, is_below, parent_and_name
+from zkd.tree.quota import STATS_NODE
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, CZXID, MZXID, VERSION, num_children, owner
 
@@ -68,8 +73,8 @@ PROGRESS_PARTS: Final = 500
 class Request:
     """The server and the subtree that are restored, and the options of `zkd restore`.
     `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
-    plan only describes the replacement of a stopped server's files. `only_znode`: the znode `below`
-    is restored without its descendants. `is_undo`: the command is `zkd undo`."""
+    plan only describes the replacement of a stopped server's files. `is_undo`: the command is
+    `zkd undo`."""
 
     server: Config
     below: str
@@ -78,7 +83,6 @@ class Request:
     delete_ephemerals: bool
     keeps_types: bool = False
     is_sent: bool = True
-    only_znode: bool = False
     is_undo: bool = False
 
 
@@ -90,8 +94,8 @@ class Plan:
     parts. `replaced` are the znodes that are deleted and created again because of their type.
     `ephemerals` maps the live ephemerals that are in the way to their sessions. `omitted` are the
     znodes that are not restored, because the history omits their values. Only `first_plan` fills in
-    `widened`, `exceeded`, `damage`, which says why the limits could not be checked, and `digest`,
-    which covers the steps and the values and ACLs that they overwrite.
+    `widened`, `exceeded`, `remains`, `damage`, which says why the limits could not be checked, and
+    `digest`, which covers the steps and the values and ACLs that they overwrite.
     """
 
     file: Path
@@ -104,6 +108,9 @@ class Plan:
     exceeded: Sequence[ExceededLimit] = ()
     damage: str | None = None
     digest: bytes = b""
+    remains: Remains = field(default_factory=Remains)
+    names_counters: bool = True
+    """Whether a znode of which only the sequence counter rises is among the steps."""
 
     def parts(self) -> Iterator[bytes]:
         """The writes in their order (zkd/tree/rewrite.py)."""
@@ -115,6 +122,8 @@ class Plan:
         """What happens to each znode, and its path."""
         last = None
         for part in self.parts():
+            if part[:1] == rewrite.SET_COUNTER and not self.names_counters:
+                continue
             path = rewrite.path_of(part)
             if path != last or part[:1] == rewrite.CREATE:
                 yield _VERBS.get(part[:1], CHANGE), path
@@ -134,6 +143,13 @@ class Preview:
     rejected_by_members: bool = False
 
 
+class Outcome(NamedTuple):
+    """What a restore has written, like `Plan.counts`, and what is still different."""
+
+    counts: Counter[str]
+    remains: Remains
+
+
 @contextmanager
 def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]:
     """Open a server's current tree. `committed` is a member's last committed zxid. Raises
@@ -149,7 +165,7 @@ def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]
 @dataclass(frozen=True, slots=True)
 class LiveRestore:
     """A restore that is planned and has written nothing yet. `began` is the server's zxid, and
-    `way_back` the command that returns to it; None if the plan only creates znodes."""
+    `way_back` the command that returns to it; None if there is nothing to take back."""
 
     past: PastTree
     request: Request
@@ -158,21 +174,33 @@ class LiveRestore:
     plan: Plan
     way_back: str | None
 
-    def carry_out(self, progress: Progress) -> Counter[str]:
-        """Write both passes, and return their `Plan.counts`. Raises OperatorError."""
-        request, plan = self.request, self.plan
-        self._write(plan, progress)
-        if not plan.size or request.only_missing or request.only_znode:
-            return plan.counts
-        leaves = _not_left_over(plan, self.began)
-        request = replace(request, keeps_types=True)  # what clients have created keeps its type
-        with ExitStack() as stack:
-            with present_tree(request.server, self.session.zxid) as present:
-                rest = stack.enter_context(planned(present, self.past.reader, request, leaves))
-            self._write(rest, progress)
-        return plan.counts + rest.counts
+    def carry_out(self, progress: Progress) -> Outcome:
+        """Write both passes, and compare the znodes that clients have written meanwhile. Raises
+        OperatorError."""
+        request, plan, past = self.request, self.plan, self.past.reader
+        server, counts = request.server, plan.counts
+        self.write(plan, past, progress)
+        if plan.size and not request.only_missing:
+            leaves = _not_left_over(plan, self.began)
+            request = replace(request, keeps_types=True)  # what clients have created keeps its type
+            with ExitStack() as stack:
+                with present_tree(server, self.session.zxid) as present:
+                    rest = stack.enter_context(planned(present, past, request, leaves))
+                self.write(rest, past, progress)
+            counts = counts + rest.counts
+        try:
+            span = server, request.below, self.began, self.session.zxid
+            paths = {change.path for change in aftermath.writes_since(*span, self.session.id)}
+            if paths := {path for path in paths if not request.only_missing or past.node(path)}:
+                with present_tree(server, self.session.zxid) as present:
+                    aftermath.add_concurrent(plan.remains, paths, server, past, present)
+        except OperatorError as error:
+            plan.remains.gap = unchecked(error)
+        return Outcome(counts, plan.remains)
 
-    def _write(self, plan: Plan, progress: Progress) -> None:
+    def write(self, plan: Plan, wanted: RowSource, progress: Progress) -> None:
+        """Send a plan that leads to the tree `wanted`. Raises OperatorError."""
+
         def counted() -> Iterator[bytes]:
             for done, part in enumerate(plan.parts()):
                 if done % PROGRESS_PARTS == 0:
@@ -180,8 +208,21 @@ class LiveRestore:
                 yield part
 
         server = self.request.server
-        parts = _with_removable_parents(counted(), self.past.reader, server)
+        parts = _with_removable_parents(counted(), wanted, server)
         rewriting.write(self.session, parts, server.jute_maxbuffer)
+
+
+def unchecked(error: OperatorError) -> str:
+    """The `Remains.gap` of a restore that cannot read the history of its own time."""
+    return f"what clients wrote while this command ran is unknown: {error.what}"
+
+
+def top_of(plan: Plan) -> str:
+    """The lowest znode whose subtree has all steps of a plan that is not empty."""
+    top = ""
+    for _, path in plan.steps():
+        top = top if top and is_below(path, top) else posixpath.commonpath([top or path, path])
+    return top
 
 
 def _with_removable_parents(
@@ -233,8 +274,8 @@ def prepared(past: PastTree, request: Request) -> Iterator[LiveRestore]:
     with closing(rewriting.RestoreSession(folder_of_server(request.server))) as session:
         began = session.zxid
         with first_plan(past, request, began) as plan:
-            way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
-            yield LiveRestore(past, request, session, began, plan, way_back)
+            command = way_back(request, began) if plan.counts.keys() - {CREATE} else None
+            yield LiveRestore(past, request, session, began, plan, command)
 
 
 @contextmanager
@@ -242,7 +283,7 @@ def previewed(past: PastTree, request: Request) -> Iterator[Preview]:
     """Plan the restore, also if the server could not take it now. Raises OperatorError."""
     committed = committed_of(request.server)
     with first_plan(past, request, committed) as plan:
-        yield Preview(past, request, plan, _refusal(request.server, committed))
+        yield Preview(past, request, plan, refusal(request.server, committed))
 
 
 @contextmanager
@@ -252,19 +293,25 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
     if past.reader.node(request.below) is None:
         raise no_such_znode(request.below, past.reader.zxid)
     settings = tree_settings(request.server)
-    leaves = partial(_existing, settings) if request.only_missing else None
-    leaves = partial(_other_than, request.below) if request.only_znode else leaves
+    remains = Remains()
+    leaves = partial(_existing, settings, remains) if request.only_missing else None
     with ExitStack() as stack:
         with present_tree(request.server, committed) as present:
             if not request.other_ensemble:
                 require_same_ensemble(past, request.server, present, present.node_count)
             _require_no_ephemeral_above(request.below, present, settings)
             plan = stack.enter_context(planned(present, past.reader, request, leaves))
-            plan = _with_consequences(plan, present, past.reader, request.server)
-        yield plan
+            plan = with_consequences(plan, present, past.reader, request.server)
+            if request.is_sent:
+                place = request.server, request.below
+                aftermath.add_ephemerals(remains, *place, past.reader, present)
+        aftermath.add_addresses(remains, request.server)
+        yield replace(plan, remains=remains)
 
 
-def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server: Config) -> Plan:
+def with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server: Config) -> Plan:
+    """Return the plan with the ACLs that it widens, the limits that it exceeds, and its digest."""
+
     def changes(prefix: str) -> Iterator[ZnodeChange]:
         for verb, path in plan.steps():
             if path.startswith(prefix):
@@ -335,17 +382,28 @@ def _require_no_ephemeral_above(path: str, present: RowSource, settings: TreeSet
             raise OperatorError(what, path, "stop its client, or delete it", code="ephemeral_znode")
 
 
-def _existing(settings: TreeSettings, present: NamedRow | None, wanted: NamedRow | None) -> bool:
-    """The `Leaves` filter of --only-missing, which skips every znode that exists. An ephemeral that
-    is in the way of children is left to the comparison, which keeps and reports it."""
-    if present is not None and wanted is not None and num_children(wanted.stat):
-        return ephemeral.kind(owner(present.stat), settings) != ephemeral.NORMAL
-    return present is not None
+def _existing(
+    settings: TreeSettings, remains: Remains, present: NamedRow | None, wanted: NamedRow | None
+) -> bool:
+    """The `Leaves` filter of --only-missing, which skips every znode that exists, and records those
+    that differ. An ephemeral that is in the way of children is left to the comparison, which keeps
+    and reports it."""
+    if present is None or wanted is None:
+        return present is not None
+    is_ephemeral = ephemeral.kind(owner(present.stat), settings) == ephemeral.NORMAL
+    if is_ephemeral and num_children(wanted.stat):
+        return False
+    is_retyped = owner(present.stat) != owner(wanted.stat)
+    is_changed = not is_same_content(present.node, wanted.node) and not _is_servers(present.path)
+    if is_changed or is_retyped:
+        remains.kept[present.path] = EXISTS if is_changed else OTHER_TYPE
+        remains.compare_acls(present.path, wanted.acl, present.acl)
+    return True
 
 
-def _other_than(path: str, present: NamedRow | None, wanted: NamedRow | None) -> bool:
-    """The `Leaves` filter that skips every znode except the one at `path`."""
-    return wanted is None or wanted.path != path
+def _is_servers(path: str) -> bool:
+    """Whether the servers keep a znode's data: the membership, or the usage of a quota."""
+    return path == CONFIG or (is_below(path, QUOTA) and path.endswith(f"/{STATS_NODE}"))
 
 
 def _not_left_over(first: Plan, began: int) -> Leaves:
@@ -366,7 +424,7 @@ def _not_left_over(first: Plan, began: int) -> Leaves:
     return leaves
 
 
-def _refusal(server: Config, committed: int | None) -> Reason | None:
+def refusal(server: Config, committed: int | None) -> Reason | None:
     """Why a restore could not write to a server now; None if it could. `committed`: see
     `committed_of`. Asking the leader of a member takes a session, which changes no znode."""
     try:
@@ -389,12 +447,10 @@ def has_unknown_tenants(server: Config) -> bool:
     return False
 
 
-def _way_back(request: Request, zxid: int) -> str:
+def way_back(request: Request, zxid: int) -> str:
     """The command that brings back the state of a zxid. If the history cannot, a snapshot is taken
     for it."""
     server = request.server
-    if request.only_znode:  # a restore of the path would also revert the znodes below it
-        return shlex.join(["zkd", "undo", request.below, *arguments_for(server), "--yes"])
     with server_history(server) as history:
         present = history.timelines[-1]
         base = base_of(present)
@@ -406,6 +462,11 @@ def _way_back(request: Request, zxid: int) -> str:
     if not source or not server.history_retain:
         source = [str(take(server, DEFAULT_FORMAT, None, committed=zxid, by_hand=True).path)]
     elif request.is_undo:
-        return shlex.join(["zkd", "undo", request.below, *arguments_for(server), *source, "--yes"])
+        return undo_command(server, request.below, *source, "--yes")
     what = ["--live"] if request.below == ROOT else ["--path", request.below]
     return shlex.join(["zkd", "restore", *source, *arguments_for(server), *what])
+
+
+def undo_command(server: Config, path: str, *options: str) -> str:
+    """A command line of `zkd undo`."""
+    return shlex.join(["zkd", "undo", path, *arguments_for(server), *options])

@@ -1,5 +1,5 @@
-"""What `zkd undo` adds to the restore of a running server: whose changes it takes back, and the
-check that the confirmed plan still holds."""
+"""What `zkd undo --at` adds to the restore of a running server: whose changes it takes back, and
+the check that the confirmed plan still holds."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def authors_of(preview: Preview, warn: Callable[[str], None]) -> Authors:
     try:
         with server_history(server) as whole:
             history = ArchiveHistory(whole.timelines[-1:], whole.where)
-            changes = history.changes(request.below, recursive=not request.only_znode, since=since)
+            changes = history.changes(request.below, recursive=True, since=since)
             authors = _by_session(
                 change for change in changes if paths is None or hash(change.path) in paths
             )
@@ -76,9 +76,14 @@ def values_of(preview: Preview) -> tuple[bytes | None, bytes | None]:
 def require_unchanged(confirmed: Plan, current: Plan, path: str) -> None:
     """Raise OperatorError if the current plan would undo anything else than the confirmed one."""
     if current.digest != confirmed.digest:
-        raise OperatorError(
-            "nothing was changed: a client has written here since the plan was shown",
-            path,
-            "run the command again; if clients keep writing, stop them or add --yes",
-            code="concurrent_writes",
-        )
+        raise outdated(path)
+
+
+def outdated(path: str) -> OperatorError:
+    """The refusal of a plan that a client has overtaken."""
+    return OperatorError(
+        "nothing was changed: a client has written here since the plan was shown",
+        path,
+        "run the command again; if clients keep writing, stop them or add --yes",
+        code="concurrent_writes",
+    )

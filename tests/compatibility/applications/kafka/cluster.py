@@ -177,6 +177,16 @@ class Cluster:
         self._all_known()
         self._settle()
 
+    def restart_brokers(self) -> None:
+        """Stop and start one broker after the other, the controller first."""
+        controller = self.read("/controller")["brokerid"]
+        for number in sorted(BROKERS, key=lambda number: number != controller):
+            self.brokers[number].kill()
+            del self._sessions[number]
+            self.load.until(lambda: not self.stat(f"/brokers/ids/{number}"), "its session ends")  # noqa: B023
+            self.restart_broker()
+        self._epoch = self.read("/controller_epoch")
+
     def _settle(self) -> None:
         """Wait until the running brokers, and no others, lead partitions and are in sync."""
 

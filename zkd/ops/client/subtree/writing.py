@@ -23,6 +23,7 @@ from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
 from zkd.ops.client.subtree.reading import LOST, TRIES, Found, read, subtree
 from zkd.tree.acl import AclEntry
 from zkd.tree.acl_change import admits_readers_of, between
+from zkd.tree.paths import upwards
 
 BATCH = 500
 BATCH_BYTES = 256 * 1024
@@ -32,6 +33,9 @@ OPERATION_BYTES = 9
 MULTI_BYTES = rq.HEADER_BYTES + OPERATION_BYTES
 """The header and the end of a multi."""
 _MODES = {CONTAINER: CreateMode.CONTAINER, TTL: CreateMode.PERSISTENT_WITH_TTL}
+EXISTS = "exists"
+UNREADABLE = "unreadable"
+NOT_EMPTY = "not_empty"
 
 Tell = Callable[[str, str], None]
 """A callback that gets each action ("create", "change the data of", ...) and its path."""
@@ -91,6 +95,11 @@ class SubtreeWriter:
         """The refusal for each sequence counter that an import or a copy could not advance."""
         self.counters_below_names: list[str] = []
         """The parents whose counters were not raised above the names of their children."""
+        self.kept: dict[str, str] = {}
+        """Why each znode that still differs from the source was left: EXISTS, UNREADABLE,
+        EPHEMERAL or NOT_EMPTY."""
+        self.skipped: list[str] = []
+        """The ephemeral znodes of the source, which were not written."""
         self._empty: set[str] = set()
         """Znodes that this writer creates without their data, which do not fit the request."""
         self._closing: dict[str, list[ACL]] = {}
@@ -103,6 +112,8 @@ class SubtreeWriter:
         for batch in _groups(znodes, lambda znode: len(znode.data or b""), BATCH_BYTES, BATCH):
             wanted = [entry for entry in batch if self.ephemerals or entry.kind != EPHEMERAL]
             self.counts.ephemerals_skipped += len(batch) - len(wanted)
+            if len(wanted) < len(batch):
+                self.skipped += [one.below(self.top) for one in batch if one.kind == EPHEMERAL]
             if wanted:
                 self._write({znode.below(self.top): znode for znode in wanted})
             done += len(batch)
@@ -151,21 +162,26 @@ class SubtreeWriter:
                 there[path] = (False, False)
             elif present.code != Err.NO_NODE:
                 raise present
-        if self.replace and there:
-            paths = list(there)
-            for path, present in zip(paths, read(self.client, paths, acl=True), strict=True):
-                if isinstance(present, Found):
-                    new = znodes[path]
-                    there[path] = (
-                        present.data != new.data and new.path not in self.keep_data,
-                        present.acl != new.acl and not self.keep_acls,
-                    )
-                    if all(there[path]):
-                        self._note_closing(path, _entries(present.acl), _entries(new.acl))
-                elif present.code == Err.NO_NODE:
-                    del there[path]
-                else:
-                    raise present
+        paths = list(there)
+        for path, present in zip(paths, read(self.client, paths, acl=True), strict=True):
+            if isinstance(present, Found):
+                new = znodes[path]
+                differences = (
+                    present.data != new.data and new.path not in self.keep_data,
+                    present.acl != new.acl and not self.keep_acls,
+                )
+                if self.replace:
+                    there[path] = differences
+                elif any(differences) and path not in self._empty:
+                    self.kept[path] = EXISTS
+                if all(there[path]):
+                    self._note_closing(path, _entries(present.acl), _entries(new.acl))
+            elif present.code == Err.NO_NODE:
+                del there[path]
+            elif present.code == Err.NO_AUTH and not self.replace:
+                self.kept[path] = UNREADABLE
+            else:
+                raise present
         return there
 
     def _note_closing(self, path: str, old: list[AclEntry], new: list[AclEntry]) -> None:
@@ -235,7 +251,9 @@ class SubtreeWriter:
             for present in subtree(self.client, self.top, refused, acl=False):
                 znode = present.relative_to(self.top)
                 if znode.kind == EPHEMERAL:
-                    kept.update(_above(present.path))
+                    kept.update(upwards(present.path)[1:])
+                    if znode.path and not known(znode.path):
+                        self.kept[present.path] = EPHEMERAL
                 elif znode.path and not known(znode.path):
                     surplus[present.path] = None
         except ZkError as error:
@@ -245,6 +263,7 @@ class SubtreeWriter:
         if refused:
             raise ZkError(Err.NO_AUTH, refused[0])
         paths = [path for path in reversed(surplus) if path not in kept]
+        self.kept |= {path: NOT_EMPTY for path in surplus if path in kept}
         for path in paths:
             self.tell("delete", path)
         self.counts.deleted = len(paths)
@@ -263,11 +282,6 @@ def multis(
     """Yield paths with their requests in groups that each fit into one multi."""
     room = min(BATCH_BYTES, max_request - MULTI_BYTES)
     return _groups(changes, lambda write: OPERATION_BYTES + len(write[1].record), room, most)
-
-
-def _above(path: str) -> Iterator[str]:
-    while path := path.rpartition("/")[0]:
-        yield path
 
 
 def _groups(

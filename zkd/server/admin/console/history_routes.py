@@ -10,7 +10,6 @@ znode was created, because whoever creates a znode chooses its ACL.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
 from typing import Final
 
 from zkd.base.bus.queries import LastApplied
@@ -19,12 +18,14 @@ from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.config.omission import Omission
+from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
+from zkd.ops.restore.actions import Action, actions_of
+from zkd.ops.restore.runs import DELETE, Position, Run, RunEntry, RunPage
 from zkd.server.admin.console import acl_edits, past, past_acls, values
 from zkd.server.admin.console.call import Call
-from zkd.server.admin.console.change_runs import DELETE, Position, RunEntry, RunPage
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
@@ -33,7 +34,7 @@ from zkd.server.admin.gate import UNKNOWN, Denied
 from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.acl import expand
-from zkd.tree.paths import parent_and_name
+from zkd.tree.paths import parent_and_name, upwards
 
 LIST_WITHIN_S: Final = 2.0
 FIND_WITHIN_S: Final = 5.0
@@ -53,7 +54,7 @@ def changes(call: Call) -> Json:
     entries: list[HistoryEntry] = []
     cursor = None
     with past.opened(call.config, committed(call)) as timeline:
-        for step, low in past.backwards(timeline, path, after, upto):
+        for step, low in scanning.backwards(timeline, path, after, upto):
             entries += step
             if len(entries) > limit:  # a page does not end within a multi
                 last = entries[limit - 1].zxid
@@ -179,7 +180,7 @@ def znode_at(call: Call) -> Json:
     deadline = time.monotonic() + FIND_WITHIN_S
     searched = zxid
     with past.opened(call.config, last) as timeline:
-        for step, searched in past.backwards(timeline, path, after, zxid):
+        for step, searched in scanning.backwards(timeline, path, after, zxid):
             if change := next((change for change in step if change.op != "setAcl"), None):
                 is_deleted = change.op == "delete"
                 is_open = is_deleted and call.may_on_root(Perm.ADMIN)
@@ -336,9 +337,12 @@ def subtree_changes(call: Call) -> Json:
         _fill(timeline, page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
     shows_deleted = sees_deleted(call, path, or_below=True)
-    names, has_gaps = _names(call, path, page.entries, shows_deleted=shows_deleted)
-    shown = [(entry, own) for entry, own in zip(page.entries, names, strict=True) if own]
-    senders = authors(call, [entry.newest for entry, _ in shown])
+    actions = {run: action for action in actions_of(page) for run in action.runs}
+    entries = [(run, entry) for run in page.runs for entry in run.entries.values()]
+    names, has_gaps = _names(call, path, [pair[1] for pair in entries], shows_deleted=shows_deleted)
+    shown = [(*pair, own) for pair, own in zip(entries, names, strict=True) if own]
+    senders = authors(call, [entry.newest for _, entry, _ in shown])
+    changes = [_fields(run, entry, own, actions[run]) for run, entry, own in shown]
     following = page.following()
     return {
         "path": path,
@@ -346,13 +350,13 @@ def subtree_changes(call: Call) -> Json:
         "shows_deleted": shows_deleted,
         "unknown_acls": has_gaps,
         "earlier_changes": earlier,
-        "changes": [_fields(*pair) | author for pair, author in zip(shown, senders, strict=True)],
+        "changes": [fields | author for fields, author in zip(changes, senders, strict=True)],
     }
 
 
 def _fill(timeline: ServerTimeline, page: RunPage, path: str, after: int, upto: int) -> None:
     began = time.monotonic()
-    for part in past.parts(timeline, after, upto, keys_of(path, recursive=True)):
+    for part in scanning.parts(timeline, after, upto, keys_of(path, recursive=True)):
         page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
         passed, has_more = time.monotonic() - began, part.after > after
         if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
@@ -392,15 +396,12 @@ def _names(
         return names, acls.has_gaps
 
 
-def _up_to(top: str, path: str) -> Iterator[str]:
+def _up_to(top: str, path: str) -> list[str]:
     """A path and the paths above it, up to `top`."""
-    yield path
-    while path != top:
-        path = parent_and_name(path)[0]
-        yield path
+    return [place for place in upwards(path) if len(place) >= len(top)]
 
 
-def _fields(entry: RunEntry, names: list[str]) -> Json:
+def _fields(run: Run, entry: RunEntry, names: list[str], action: Action) -> Json:
     newest, oldest = entry.newest, entry.oldest
     return {
         "op": newest.op,
@@ -409,7 +410,9 @@ def _fields(entry: RunEntry, names: list[str]) -> Json:
         "tops": len(entry.tops()),
         "znodes": len(entry.zxids),
         "count": entry.count,
-        "complete": entry.is_complete,
+        "complete": run.is_complete or not run.is_deletion,
+        "action": action.name,
+        "action_path": action.path,
         "zxid": hexadecimal(newest.zxid),
         "time_ms": newest.time_ms,
         "first_zxid": hexadecimal(oldest.zxid),

@@ -1,4 +1,4 @@
-"""Reads the server's history for the console, the newest changes first."""
+"""Opens the server's history and its past trees for the console, within limits."""
 
 from __future__ import annotations
 
@@ -16,21 +16,15 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.units import size as size_text
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.history import ArchiveHistory, Moment, Point, time_text
 from zkd.ops.archive.packing import unpacked
 from zkd.ops.archive.replay import tree_at
-from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.archive.timeline import Keys, timelines
+from zkd.ops.archive.timeline import timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
 from zkd.storage.treefile.named import NamedNode, node_at
 
-LOG_STEP: Final = 20_000
-"""The most zxids that are read from the log at once."""
-DECODE_STEP: Final = 2000
-"""The transactions that are searched at once."""
 REBUILD_WITHIN_S: Final = 20
 TREE_BYTES_MAX: Final = 512 << 20
 """The largest copy of the whole tree that is decompressed into TMPDIR."""
@@ -125,56 +119,3 @@ def earlier_changes(timeline: ServerTimeline) -> str | None:
     is_renewed = before.floor < now.floor and before.copy_of == now.copy_of
     cause = "a restore or a recovery" if is_renewed else "a new timeline of this server"
     return f"The history shown begins with {cause}. zkd history has the earlier changes."
-
-
-def backwards(
-    timeline: ServerTimeline, path: str, after: int, upto: int
-) -> Iterator[tuple[list[HistoryEntry], int]]:
-    """The changes of a znode above the zxid `after` up to `upto`, in short steps. Each step has its
-    changes, the newest first, and the zxid above which all has been searched. The steps end early
-    where the history begins, or has a gap."""
-    for part in parts(timeline, after, upto, keys_of(path, recursive=False)):
-        yield list(ChangeFinder(path, recursive=False).changes(part))[::-1], part.after
-
-
-def parts(timeline: ServerTimeline, after: int, upto: int, keys: Keys = ()) -> Iterator[Segment]:
-    """The transactions above the zxid `after` up to `upto`, in short segments, the newest segment
-    first. They end early where the history begins, or has a gap."""
-    upto = min(upto, timeline.committed)
-    span = next((span for span in timeline.spans() if span.first < upto <= span.last), None)
-    after = upto if span is None else max(after, span.first)
-    step, known_damage = LOG_STEP, len(timeline.damage)
-    while upto > after:
-        begin = max(after, _window_begin(timeline, upto, step))
-        window, size = [], 0
-        for segment in timeline.segments(begin, upto, keys):
-            window.append(segment)
-            if (size := size + len(segment.content)) >= SEGMENT_BYTES and step > 1:
-                break
-        if len(timeline.damage) > known_damage:  # the span may have a gap now
-            yield from parts(timeline, after, upto, keys)
-            return
-        if size >= SEGMENT_BYTES and window[-1].last < upto and step > 1:
-            step = max(1, min(step, sum(map(len, window))) // 2)  # the window was too large
-            continue
-        if size < SEGMENT_BYTES // 4:
-            step = min(LOG_STEP, 2 * step)
-        for segment in reversed(window):
-            for end in range(len(segment), 0, -DECODE_STEP):
-                low = segment.after
-                if end > DECODE_STEP:
-                    low = zxid_of(segment[end - DECODE_STEP - 1])
-                part = segment.part(low, zxid_of(segment[end - 1]))
-                assert part is not None
-                yield part
-        upto = begin
-
-
-def _window_begin(timeline: ServerTimeline, upto: int, step: int) -> int:
-    """The beginning of the file that has `upto`, or else the zxid `step` before it in the log."""
-    for file in reversed(timeline.files):
-        if file.after < upto <= file.last:
-            return file.after
-    recorded = max((file.last for file in timeline.files if file.last < upto), default=0)
-    newest = timeline.log.floor(upto) or 0
-    return max(recorded, timeline.log.floor(newest - step) or 0)

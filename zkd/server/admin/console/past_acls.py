@@ -21,6 +21,7 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import Stat
 from zkd.base.jute.txn import HEADER_BYTES
 from zkd.config import Config
+from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.names import SnapshotFile
 from zkd.ops.archive.packing import unpacked
@@ -67,7 +68,7 @@ def at(timeline: ServerTimeline, path: str, zxid: int) -> bytes:
     """The ACL of the znode that existed just after `zxid`."""
     deadline = time.monotonic() + SEARCH_WITHIN_S
     searched = zxid
-    for step, searched in past.backwards(timeline, path, 0, zxid):
+    for step, searched in scanning.backwards(timeline, path, 0, zxid):
         for change in step:
             if change.op in ("create", "setAcl", "delete"):
                 return set_by(change)
@@ -157,7 +158,9 @@ class SubtreeAcls:
         self._events: dict[str, list[_Event]] = {path: [] for path in paths}
         """The events above `_searched`, the newest first."""
         self._searched = timeline.committed
-        self._parts = past.parts(timeline, 0, timeline.committed, [path.encode() for path in paths])
+        self._parts = scanning.parts(
+            timeline, 0, timeline.committed, [path.encode() for path in paths]
+        )
         self._trees: dict[SnapshotFile, apsw.Connection | None] = {}
 
     def then(self, path: str, zxid: int, now: RawZnode | None) -> bytes:

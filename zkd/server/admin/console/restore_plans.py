@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from zkd.base import budget
@@ -19,11 +19,13 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
+from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import ChangeFinder, keys_of
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.restore import consequences, live
+from zkd.ops.restore.actions import WriteRange, read_name
 from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
 from zkd.ops.restore.consequences import (
     HARD_QUOTA,
@@ -60,17 +62,27 @@ PLAN_WITHIN_S: Final = 20
 class Wish:
     """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES.
     `op`: one of UNDOABLE, to undo only the changes of this operation. `until`: the last zxid of
-    an entry of the subtree's changes, to write only the znodes of that entry."""
+    an entry of the subtree's changes, to write only the znodes of that entry. With `action`, the
+    request is to undo that action instead, which begins just after `zxid`."""
 
     path: str
     zxid: int
     scope: str
     op: str | None
     until: int | None
+    action: Sequence[WriteRange] = ()
 
     @classmethod
     def of(cls, call: Call) -> Wish:
         """The arguments of a call. Raises ApiError."""
+        if call.text("action"):
+            if any(map(call.text, ("zxid", "scope", "op", "until"))):
+                raise ApiError(
+                    "bad_request", "`action` conflicts with `zxid`, `scope`, `op` and `until`."
+                )
+            if (ranges := read_name(call.text("action"))) is None:
+                raise ApiError("bad_request", "`action` must be an action of /history/subtree.")
+            return cls(call.path(), ranges[0].first - 1, SUBTREE, None, None, ranges)
         scope, op = call.text("scope") or SUBTREE, call.text("op") or None
         until = call.hexadecimal("until") if call.text("until") else None
         wish = cls(call.path(), call.hexadecimal("zxid"), scope, op, until)
@@ -83,9 +95,14 @@ class Wish:
             raise ApiError("bad_request", f"`scope` must be one of {', '.join(SCOPES)}.")
         return wish
 
+    @property
+    def action_name(self) -> str | None:
+        return ",".join(map(str, self.action)) or None
+
     def beyond(self, limit: str) -> ApiError:
         """The refusal of a restore that exceeds a limit."""
-        words = ["zkd", "undo", self.path, "--at", hex(self.zxid)]
+        what = ["--action", self.action_name] if self.action_name else ["--at", hex(self.zxid)]
+        words = ["zkd", "undo", self.path, *what]
         command = shlex.join([*words, *["--only-missing"] * (self.scope == MISSING), "--plan"])
         also = ", which also restores the children" if self.scope == ZNODE else ""
         also = ", which undoes all kinds of changes" if self.op else also
@@ -95,15 +112,16 @@ class Wish:
 @dataclass(frozen=True, slots=True)
 class Planned:
     """The plan of a restore with its warnings. `time_ms` is the time of the restored state, if the
-    history has its transaction."""
+    history has its transaction. `of_action` has the further JSON fields of an action's undo."""
 
     plan: UserPlan
     time_ms: int | None
     shows_deleted: bool
     warnings: Warnings
+    of_action: Json = field(default_factory=dict)
 
 
-class _Limits:
+class Limits:
     """The limits of one plan. The methods raise ApiError."""
 
     def __init__(self, wish: Wish, znodes: int) -> None:
@@ -133,7 +151,7 @@ class _Limited:
     """A tree that is read only until the deadline. For the scope ZNODE it lists no children."""
 
     tree: RowSource
-    limits: _Limits
+    limits: Limits
 
     def node(self, path: str) -> Node | None:
         return self.tree.node(path)
@@ -148,7 +166,7 @@ def make(call: Call, wish: Wish) -> Planned:
     _, after = history_routes.allowed(call, wish.path)
     committed = history_routes.committed_including(call, wish.zxid)
     history_routes.demand_later(call, wish.zxid, after)
-    limits = _Limits(wish, call.config.console_restore_znodes)
+    limits = Limits(wish, call.config.console_restore_znodes)
     shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
         point = past.point_at(timeline, wish.zxid)
@@ -167,12 +185,12 @@ def make(call: Call, wish: Wish) -> Planned:
         return Planned(plan, point.time_ms(), shows_deleted, warnings)
 
 
-def _of_entry(timeline: ServerTimeline, limits: _Limits, until: int) -> set[str]:
+def _of_entry(timeline: ServerTimeline, limits: Limits, until: int) -> set[str]:
     """The znodes that the session of the transaction `until` has changed since the wish's zxid.
     A deleted znode cannot return without its ancestors, so they are included."""
     wish, session = limits.wish, None
     paths: set[str] = set()
-    for part in past.parts(timeline, wish.zxid, until, keys_of(wish.path, recursive=True)):
+    for part in scanning.parts(timeline, wish.zxid, until, keys_of(wish.path, recursive=True)):
         limits.check_time()
         for change in reversed(list(ChangeFinder(wish.path, recursive=True).changes(part))):
             session = change.session if session is None else session
@@ -197,7 +215,7 @@ def _compare(
             pass
         missing = [ancestor for ancestor in above(path) if now.node(ancestor) is None]
         old_acls = past_acls.opened_acls(config, tree.zxid, [*missing, *kinds], limits.deadline)
-        user = _user(call, stack.enter_context(old_acls), zxid, shows_deleted)
+        user = user_of(call, stack.enter_context(old_acls), zxid, shows_deleted)
         for absent in (*missing, path):
             if not user.may_read(absent, node_at(now, absent), node_at(then, absent)):
                 limits.check_time()
@@ -211,20 +229,34 @@ def _compare(
         reducer = Reducer(
             user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op, only=only
         )
+        ephemerals = (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL)
         request = live.Request(config, path, only_missing, False, False, keeps_types=True)
+        own = reduced(reducer, now, then, request, limits, ephemerals)
+        return own, warnings_of(call, own, tree, then)
+
+
+def reduced(
+    reducer: Reducer,
+    now: RowSource,
+    then: RowSource,
+    request: live.Request,
+    limits: Limits,
+    past_ephemerals: Iterable[str] = (),
+) -> UserPlan:
+    """Compare two trees, and return the caller's part of the writes. Raises ApiError."""
+    with ExitStack() as stack:
         try:
             plan = stack.enter_context(live.planned(now, then, request, reducer.leaves))
         except OperatorError as error:
             raise ApiError("refused", f"This cannot be restored: {error.what}.") from error
         limits.check_time()
-        bytes_max = budget.CONSOLE_RESTORE.of(call.config.memory_budget)
+        bytes_max = budget.CONSOLE_RESTORE.of(request.server.memory_budget)
         if plan.file.stat().st_size > bytes_max:
             raise limits.wish.beyond(f"the console's limit of {size(bytes_max)} of data")
-        own = reducer.reduce(plan, (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL))
-        return own, _warnings(call, own, tree, then)
+        return reducer.reduce(plan, past_ephemerals)
 
 
-def _user(call: Call, acls: past_acls.SubtreeAcls, zxid: int, shows_deleted: bool) -> User:
+def user_of(call: Call, acls: past_acls.SubtreeAcls, zxid: int, shows_deleted: bool) -> User:
     caller, reads_everything = call.caller, call.caller.may_read_everything()
 
     def may_read_deleted(path: str, acl: bytes | None) -> bool:
@@ -250,7 +282,7 @@ class Warnings:
     refusals: list[str]
 
 
-def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource) -> Warnings:
+def warnings_of(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource) -> Warnings:
     def changes(prefix: str) -> Iterator[ZnodeChange]:
         return (change for change in plan.changes if change.path.startswith(prefix))
 

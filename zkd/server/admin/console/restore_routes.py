@@ -18,7 +18,7 @@ from zkd.ops.client import requests as rq
 from zkd.ops.local import rewriting
 from zkd.ops.restore.as_user import COMPARED_MAX, SKIP, UserPlan
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE
-from zkd.server.admin.console import acl_edits, batches, restore_plans, values
+from zkd.server.admin.console import acl_edits, action_plans, batches, restore_plans, values
 from zkd.server.admin.console.call import DATA_BYTES, Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.restore_plans import Planned, Wish
@@ -32,9 +32,9 @@ COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: 
 
 
 def plan(call: Call) -> Json:
-    """What a restore of a subtree to its state just after a zxid would do."""
+    """What the undo of an action, or a restore to the state just after a zxid, would do."""
     wish = Wish.of(call)
-    planned = restore_plans.make(call, wish)
+    planned = _planned(call, wish)
     refusals = planned.warnings.refusals
     if planned.plan.counters:
         refusals = [*refusals, *batches.counter_refusals(call)]
@@ -46,12 +46,16 @@ def restore(call: Call) -> Json:
     wish, shown = Wish.of(call), call.body.get("plan")
     if not isinstance(shown, str):
         raise ApiError("bad_request", "`plan` must be the field `plan` of GET /restore.")
-    planned = restore_plans.make(call, wish)
+    planned = _planned(call, wish)
     if planned.plan.fingerprint(wish.zxid) != shown:
         text = "The tree has changed since this plan was made. Nothing was restored."
         raise ApiError("bad_version", text)
     _carry_out(call, wish, planned.plan)
     return _described(wish, planned)
+
+
+def _planned(call: Call, wish: Wish) -> Planned:
+    return (action_plans.make if wish.action else restore_plans.make)(call, wish)
 
 
 def _described(wish: Wish, planned: Planned) -> Json:
@@ -60,7 +64,11 @@ def _described(wish: Wish, planned: Planned) -> Json:
     by_verb = [[step for step in steps if step.verb == verb] for verb in COUNTS]
     listed = [step for of_verb in by_verb for step in of_verb[:STEPS_MAX]]
     gains = (gain for widened in planned.warnings.widened for gain in widened.gains)
-    return {
+    of_action = planned.of_action and planned.of_action | {
+        "action": wish.action_name,
+        "exact": planned.of_action["exact"] and not counts[SKIP],
+    }
+    return of_action | {
         "path": wish.path,
         "zxid": hexadecimal(wish.zxid),
         "scope": wish.scope,

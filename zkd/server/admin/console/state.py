@@ -12,9 +12,9 @@ from typing import Final, Generic, TypeVar
 from zkd.base import budget
 from zkd.base.jute.codec import long_at
 from zkd.config.derived import tree_settings
+from zkd.ops.restore.runs import Position
 from zkd.server.admin.console import scans, visibility
 from zkd.server.admin.console.cached import Cached
-from zkd.server.admin.console.change_runs import Position
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import MemberProbes, Reports
 from zkd.server.admin.own_views import readable_events

@@ -12,6 +12,7 @@ import { Badge, Notice } from "../../parts/layout.js";
 import { Loading } from "../../parts/states.js";
 import { Message, Text } from "../../parts/text.js";
 import { aclText, Grants } from "./acl.js";
+import { Conflicts, Remains } from "./conflicts.js";
 
 // The server takes up to 20 s for a plan, and 60 s for the writes.
 const PATIENCE_MS = 120000;
@@ -43,10 +44,9 @@ const DETAILS = {
 };
 
 /** The operations that are undone alone: the dialog's title, and what it leaves as it is. */
-export const UNDOABLE = {
+const UNDOABLE = {
   setData: ["Restore the earlier data?", "ACLs stay as they are."],
   setAcl: ["Restore the earlier ACL?", "Data stays as it is."],
-  create: ["Delete the newer znodes?", "Other znodes stay as they are."],
 };
 const LIMITS = { hard_quota: "hard quota", soft_quota: "soft quota", tenant: "limit of the tenant" };
 const NAMED = 5;
@@ -132,7 +132,7 @@ function Difference({ difference: { path, data, acl }, open }) {
   `;
 }
 
-function Plan({ plan }) {
+function Plan({ plan, onDecide }) {
   const { created, changed, deleted, skipped, steps } = plan;
   const unlisted = created + changed + deleted + skipped - steps.length;
   const figure = ([op, number]) =>
@@ -161,6 +161,8 @@ function Plan({ plan }) {
         </div>
       `
     }
+    <${Conflicts} plan=${plan} onDecide=${onDecide} />
+    <${Remains} plan=${plan} title="Still different afterward" />
     <${Consequences} plan=${plan} />
     ${plan.differences.map(
       (one, index) => html`<${Difference} key=${one.path} difference=${one} open=${index === 0} />`,
@@ -184,16 +186,21 @@ function Plan({ plan }) {
   `;
 }
 
-function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, onDone, onClose }) {
+function Restore({ path, zxid, scope: first, op: firstOp, action, offersParts, onDone, onClose }) {
   const [op, setOp] = useState(firstOp);
   const [scope, setScope] = useState(first);
   const [round, setRound] = useState(0);
-  const parameters = { path, zxid, scope, ...(op && { op }), ...(until && (op || scope === "missing") && { until }) };
-  const [title, kept] = UNDOABLE[op] ?? [scope === "znode" ? "Restore this version?" : "Restore the earlier state?"];
+  const [decisions, setDecisions] = useState({});
+  const parameters = { path, zxid, scope, op, action, ...decisions };
+  const whole = scope === "znode" ? "Restore this version?" : "Restore the earlier state?";
+  const [title, kept] = UNDOABLE[op] ?? [action ? "Undo this action?" : whole];
   // An error is part of the result: a plan is too expensive to be repeated unasked.
   const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
-  const { data } = useLoad(`${scope} ${op} ${round}`, load);
+  const { data } = useLoad(`${JSON.stringify(parameters)} ${round}`, load);
   const isReady = data?.created + data?.changed + data?.deleted > 0;
+  const subject = action
+    ? `: a client ${data?.summary ?? "changed znodes"} here. What other clients have done since is kept.`
+    : html` as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.`;
 
   async function restore() {
     try {
@@ -205,20 +212,18 @@ function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, on
   }
 
   return html`
-    <${Confirm} title=${title} verb=${op === "create" ? "Delete" : "Restore"} kind="wide"
+    <${Confirm} title=${title} verb=${data?.deleted && !data.created && !data.changed ? "Delete" : "Restore"} kind="wide"
       tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore}
       onClose=${onClose}>
       <p>
-        <span class="mono"><${Text}
-          value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}
-          zxid <span class="mono">${zxid}</span>.
+        <span class="mono"><${Text} value=${path} /></span>${subject}
         ${scope === "znode" && " Its children stay as they are."}
         ${kept && ` ${kept}`}
-        ${parameters.until && " Only the znodes of this entry are written."}
       </p>
       ${
         scope !== "znode" &&
         !op &&
+        !action &&
         html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`
       }
       ${
@@ -232,14 +237,14 @@ function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, on
           <${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>
         `
       }
-      ${data?.plan && html`<${Plan} plan=${data} />`}
+      ${data?.plan && html`<${Plan} plan=${data} onDecide=${setDecisions} />`}
     <//>
   `;
 }
 
 /**
- * Returns `ask({ path, zxid, scope, op, until, offersParts })`, which opens the dialog, and `view`, which has the
- * dialog and the result of the last restore. `restores` counts the restores.
+ * Returns `ask({ path, zxid, scope, op, offersParts })` or `ask({ path, action })`, which opens the dialog, and
+ * `view`, which has the dialog and the result of the last restore. `restores` counts the restores.
  */
 export function useRestore(onChange) {
   const [wish, setWish] = useState(null);
@@ -257,6 +262,7 @@ export function useRestore(onChange) {
         <//>
       `
     }
+    ${last.plan && html`<${Remains} plan=${last.plan} title="Still different" />`}
     ${last.plan && html`<${Consequences} plan=${last.plan} />`}
     ${wish && html`<${Restore} ...${wish} onDone=${done} onClose=${() => setWish(null)} />`}
   `;

@@ -9,7 +9,7 @@ import { Badge } from "../../parts/layout.js";
 import { Empty, Loaded, More } from "../../parts/states.js";
 import { Message, Text } from "../../parts/text.js";
 import { Author, OPERATIONS } from "./history.js";
-import { UNDOABLE, useRestore, zxidBefore } from "./restore.js";
+import { useRestore } from "./restore.js";
 
 const FILTERS = [
   ["", "All changes"],
@@ -47,12 +47,9 @@ function Subject({ change: { path, paths, tops, znodes, complete, count: times }
 }
 
 function Entry({ change, onUndo }) {
-  const { op, path, tops, znodes, complete, first_zxid } = change;
-  // Before its creation a znode has no state to return to.
-  const canUndo = onUndo && complete && op !== "reconfig" && !(op === "create" && tops === 1);
-  const scope = op === "delete" ? "missing" : znodes === 1 ? "znode" : "subtree";
-  const undo = () =>
-    onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined, until: change.zxid });
+  const { op, complete, first_zxid, action, action_path } = change;
+  const canUndo = onUndo && complete && op !== "reconfig";
+  const undo = () => onUndo({ path: action_path, action });
   return html`
     <li class="run">
       <span><${Badge} tone=${TONES[op]}>${OPERATIONS[op] ?? op}<//></span>

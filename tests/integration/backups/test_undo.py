@@ -1,4 +1,4 @@
-"""`zkd undo PATH` and `zkd restore --path PATH --undo` find the last change of a znode."""
+"""`zkd undo PATH` and `zkd restore --path PATH --undo` after a mistake that stands alone."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 
 import zkd.testing
-from tests.harness.commands import on_terminal
 from tests.harness.errors import assert_facts, assert_fails
+from tests.harness.servers import free_port
+from tests.integration.backups.undoing import answering_on_terminal
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server
 
@@ -41,7 +43,8 @@ def test_a_change_is_undone_without_the_later_changes_below(
     client.create("/set/newer")
     status, text = restore("/set", "--undo", "--plan")
     assert status == 0, text
-    assert re.match(rf"would undo .*setData .*/set .*{zxid:#x}\b", text)
+    assert re.search(rf"would undo .*setData .*/set .*{zxid:#x}\b", text)
+    assert_facts(text, "warning: ", f"--action {zxid - 1:#x}..{zxid + 1:#x}")
     assert client.get("/set")[0] == b"bad"
 
     status, text = restore("/set", "--undo")
@@ -67,14 +70,16 @@ def test_an_undone_deletion_counts_as_a_creation(server: Server, restore: Restor
     assert client.get("/twice")[0] == b"2"
 
 
-def test_a_change_between_the_deletions_is_named(server: Server, restore: Restore) -> None:
-    deleter, writer = server.client(), server.client()
+def test_a_change_between_the_deletions_is_kept(server: Server, restore: Restore) -> None:
+    builder, deleter = server.client(), server.client()
     for path in ("/mixed/early", "/mixed/late"):
-        deleter.create(path, makepath=True)
+        builder.create(path, makepath=True)
     deleter.delete("/mixed/early")
-    zxid = writer.set("/mixed/late", b"newer").mzxid
+    builder.set("/mixed/late", b"newer")
     deleter.delete("/mixed", recursive=True)
-    assert f"--before 0x{zxid + 1:x}" in restore("/mixed", "--undo", "--plan")[1]
+    assert restore("/mixed", "--undo")[0] == 0
+    assert builder.exists("/mixed/early")
+    assert builder.get("/mixed/late")[0] == b"newer"
 
 
 def test_a_deletion_of_many_transactions_is_undone(
@@ -97,25 +102,18 @@ def test_a_deletion_of_many_transactions_is_undone(
     assert not client.exists("/all/a/0")
 
 
-def test_the_named_zxid_undoes_what_is_left(server: Server, restore: Restore) -> None:
+def test_an_earlier_deletion_by_another_client_is_named_and_stays(
+    server: Server, restore: Restore, run_zkd: RunZkd
+) -> None:
     client = server.client()
     client.create("/two/child", makepath=True)
-    server.client().delete("/two/child")
+    server.client(auth_data=[("digest", "other:x")]).delete("/two/child")
     client.delete("/two")
     status, text = restore("/two", "--undo")
-    assert status == 0, text
-    assert client.get_children("/two") == []
-    (zxid,) = re.findall(r"warning: .*--before (\w+)", text)
-    assert restore("/two", "--before", zxid)[0] == 0
+    assert (status, client.get_children("/two")) == (0, []), text
+    (command,) = re.findall(r"warning: .*`zkd (.*)`", text)
+    assert run_zkd(*shlex.split(command), "--yes")[0] == 0
     assert client.get_children("/two") == ["child"]
-
-    client.delete("/two", recursive=True)
-    client.create("/two/newer", makepath=True)
-    status, text = restore("/two", "--undo")
-    assert_fails((status, text), "node_exists", "--before")
-    (zxid,) = re.findall(r"--before (\w+)", text)
-    assert restore("/two", "--before", zxid, "--only-missing")[0] == 0
-    assert sorted(client.get_children("/two")) == ["child", "newer"]
 
 
 def test_what_cannot_be_undone_is_refused(server: Server, restore: Restore) -> None:
@@ -124,10 +122,13 @@ def test_what_cannot_be_undone_is_refused(server: Server, restore: Restore) -> N
     for path in ("/released", "/closed"):
         owner.create(path, ephemeral=True)
     owner.delete("/released")
+    client.create("/taken", ephemeral=True)
+    owner.delete("/taken")
     owner.stop()
     for path, more, code in [
         ("/never", (), "no_change_recorded"),
         ("/created", (), "nothing_to_undo"),
+        ("/taken", (), "ephemeral_znode"),
         ("/released", (), "ephemeral_znode"),
         ("/closed", (), "ephemeral_znode"),
         ("/created", ("--at", "1m"), "usage"),
@@ -165,19 +166,7 @@ def _undo(server: Server, run_zkd: RunZkd) -> Restore:
 
 @pytest.fixture(name="answering")
 def _answering(server: Server, monkeypatch: pytest.MonkeyPatch) -> Restore:
-    """Run `zkd undo` on a terminal. `meanwhile` is called while the command waits for `answer`."""
-
-    def run(answer: str, *arguments: object, meanwhile=lambda: None) -> tuple[int, str]:
-        def prompt(_: str) -> str:
-            meanwhile()
-            return answer
-
-        monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-        monkeypatch.setattr("click.termui.visible_prompt_func", prompt)
-        status, lines = on_terminal("undo", *arguments, "--data", server.data_dir, columns=200)
-        return status, "\n".join(lines)
-
-    return run
+    return partial(answering_on_terminal, monkeypatch, server)
 
 
 def test_undo_shows_the_change_and_its_author_and_asks(
@@ -273,3 +262,21 @@ def test_a_misplaced_argument_gets_a_hint(server: Server, run_zkd: RunZkd, tmp_p
     assert_fails(run_zkd("undo", data, znode), "usage", "SERVER", "PATH")
     assert_fails(run_zkd("undo", znode, data, "--only-missing"), "usage", "--at")
     assert_fails(run_zkd("undo", znode, data, "--at", 1, "--before", 2), "usage", "--before")
+    assert_fails(run_zkd("undo", znode, data, "--at", 1, "--action", "0x1"), "usage", "--action")
+    for name in ("7", "0x5..0x4", "0x5,", "0x0"):
+        assert_fails(run_zkd("undo", znode, data, "--action", name), "usage", "0x1a..0x2f")
+    assert_fails(run_zkd("undo", znode, data, "--action", "0xffffff"), "moment_unavailable")
+
+
+def test_a_connect_string_may_have_a_chroot_and_several_servers(
+    server: Server, run_zkd: RunZkd
+) -> None:
+    client = server.client()
+    client.create("/kafka/topics/a", b"a", makepath=True)
+    server.client().delete("/kafka/topics", recursive=True)
+    closed = f"127.0.0.1:{free_port()}"
+    assert_fails(run_zkd("undo", "/topics", f"{closed}/kafka"), "not_running", closed)
+    given = f"{closed},{server.hosts}/kafka"
+    assert_fails(run_zkd("history", "/topics", given), "invalid_address", "/kafka", "HOST:PORT")
+    assert run_zkd("undo", "/topics", given, "--yes")[0] == 0
+    assert client.get("/kafka/topics/a")[0] == b"a"

@@ -1,0 +1,326 @@
+"""Turns an action into two small trees: its znodes as they are, and as they are to be.
+
+Both trees have only the znodes that the action has written, and their ancestors. Their difference
+(zkd/storage/snapshots/difference.py) is the undo, so the work follows the size of the action and
+not that of the subtree. The trees and the action's events are kept in a temporary file.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.changes import TxnChange
+from zkd.base.jute.names import CREATES
+from zkd.ops.archive import scanning
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.restore import merging
+from zkd.ops.restore.actions import Action
+from zkd.ops.restore.merging import BELOW, CHILD_CREATED, Event, Merged, State, Step, Trace
+from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
+from zkd.plugins.trees import CurrentTree
+from zkd.storage import database
+from zkd.storage.treefile.named import NamedNode, node_at
+from zkd.storage.treefile.reader import Node, Row, RowSource, first_rows
+from zkd.storage.treefile.schema import join, split
+from zkd.tree.paths import ROOT, is_below, parent_and_name, upwards
+from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import num_children, owner
+
+CHECK_EVERY: Final = 1000
+"""The number of transactions or znodes between two calls of `check`."""
+_EVENTS: Final = "CREATE TABLE event (parent, name, is_own, type, zxid, time, data, acl, number)"
+_GAP: Final = "the action may have begun before the part of the history that was searched"
+
+
+class PartOfMulti(OperatorError):
+    """A multi of the action also writes outside the requested subtree. `top` is above all of its
+    writes."""
+
+    code = "part_of_multi"
+
+    def __init__(self, zxid: int, path: str, top: str) -> None:
+        what = (
+            f"the multi at {zxid:#x} also writes outside this path, and is undone only as a whole"
+        )
+        super().__init__(what, path)
+        self.top = top
+
+
+class ScratchTree:
+    """Some znodes in a table, as a `RowSource`."""
+
+    def __init__(self, db: apsw.Connection, table: str) -> None:
+        self._db, self._table = db, table
+        db.execute(f"DROP TABLE IF EXISTS {table}")
+        db.execute(f"CREATE TABLE {table}(parent, name, data, stat, acl, UNIQUE (parent, name))")
+
+    def put(self, path: str, node: State) -> None:
+        if node is not None:
+            sql = f"INSERT INTO {self._table} VALUES (?, ?, ?, ?, ?)"
+            self._db.execute(sql, (*split(path), *node))
+
+    def node(self, path: str) -> Node | None:
+        sql = f"SELECT data, stat, acl FROM {self._table} WHERE parent = ? AND name = ?"
+        rows: Any = self._db.execute(sql, split(path)).fetchall()
+        return rows[0] if rows else None
+
+    def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
+        sql = f"SELECT * FROM {self._table} WHERE (parent, name) > (?, ?) ORDER BY parent, name"
+        with closing(self._db.execute(sql, after)) as cursor:
+            rows: Any = cursor
+            return first_rows(rows, limit)
+
+
+@dataclass(slots=True)
+class Merge:
+    """The undo of an action against one state of the server. `now` and `wanted` differ only at
+    and below `top`. `newer` and `older` have the two states of each znode in `conflicts`.
+    `refills_parents`: a deleted znode returns with children. The trees are valid until the next
+    merge."""
+
+    top: str
+    now: ScratchTree
+    wanted: ScratchTree
+    newer: ScratchTree
+    older: ScratchTree
+    conflicts: list[str] = field(default_factory=list)
+    remains: Remains = field(default_factory=Remains)
+    refills_parents: bool = False
+
+
+@contextmanager
+def opened(
+    timeline: ServerTimeline,
+    action: Action,
+    past: RowSource,
+    after: int,
+    settings: TreeSettings,
+    check: Callable[[], None] = lambda: None,
+) -> Iterator[Reversal]:
+    """Read an action. `past` is the tree at the zxid `after`, just before it. `check` may raise to
+    end the work. Raises OperatorError."""
+    with (
+        tempfile.TemporaryDirectory(prefix="zkd-") as folder,
+        closing(apsw.Connection(str(Path(folder) / "undo"))) as db,
+    ):
+        try:
+            db.pragma("journal_mode", "off")
+            db.pragma("synchronous", "off")
+            db.execute(f"BEGIN; {_EVENTS}")
+            written = scanning.transactions(timeline, action.path, after, action.newest.zxid)
+            events = _events(action, written, check)
+            rows = ((*split(path), *event) for path, event in events)
+            db.executemany("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+            db.execute("CREATE INDEX by_path ON event (parent DESC, name DESC)")
+            yield Reversal(db, action, past, settings, check)
+        except apsw.Error as error:
+            if not database.is_full(error):
+                raise
+            mend = "set TMPDIR to use another directory"
+            raise OperatorError("the disk is full", folder, mend, code="disk_full") from error
+
+
+def _events(
+    action: Action, transactions: Iterable[list[TxnChange]], check: Callable[[], None]
+) -> Iterator[tuple[str, Event]]:
+    """Yield what every session did to each znode during the action. Raises PartOfMulti."""
+    last_parent = None
+    for number, writes in enumerate(transactions):
+        if number % CHECK_EVERY == 0:
+            check()
+        zxid, is_own = writes[0].zxid, action.includes(writes[0])
+        if is_own and (outside := _lasting_outside(writes, action.path)):
+            raise PartOfMulti(zxid, action.path, posixpath.commonpath([action.path, *outside]))
+        for change in writes:
+            if not is_below(change.path, action.path):
+                continue
+            parent = parent_and_name(change.path)[0]
+            if is_own and parent != last_parent:
+                last_parent = parent
+                yield from ((above, Event(True, BELOW, zxid)) for above in upwards(parent))
+            yield change.path, Event.of(change, is_own=is_own)
+            if change.type in CREATES:
+                counter = getattr(change.record, "parentCVersion", -1)
+                yield parent, Event(False, CHILD_CREATED, zxid, number=counter)
+
+
+def _lasting_outside(writes: list[TxnChange], top: str) -> set[str]:
+    """The znodes outside a subtree that a transaction leaves changed. An ephemeral that it creates
+    belongs to its session, and stays."""
+    created: set[str] = set()
+    changed: set[str] = set()
+    for change in writes:
+        if change.op == "delete" and change.path in created:
+            changed.discard(change.path)
+        elif not (is_below(change.path, top) or change.ephemeral):
+            if change.type in CREATES and change.path not in changed:
+                created.add(change.path)
+            changed.add(change.path)
+    return changed
+
+
+class Reversal:
+    """An action that was read, and can be merged with the present tree any number of times."""
+
+    def __init__(
+        self,
+        db: apsw.Connection,
+        action: Action,
+        past: RowSource,
+        settings: TreeSettings,
+        check: Callable[[], None],
+    ) -> None:
+        self.action = action
+        self._db = db
+        self._past = past
+        self._settings = settings
+        self._check = check
+
+    def traces(self) -> Iterator[tuple[str, Trace]]:
+        """Yield the znodes of the action and their ancestors, each znode before its parent."""
+        rows: Any = self._db.execute("SELECT * FROM event ORDER BY parent DESC, name DESC, rowid")
+        for number, (key, events) in enumerate(groupby(rows, lambda row: row[:2])):
+            if number % CHECK_EVERY == 0:
+                self._check()
+            path = join(*key)
+            trace = Trace.of(node_at(self._past, path), (Event(*row[2:]) for row in events))
+            if trace.steps or trace.known:
+                yield path, trace
+
+    def merge(
+        self,
+        present: CurrentTree,
+        takes_older: Callable[[str], bool],
+        only: Container[str] | None = None,
+    ) -> Merge:
+        """Decide every znode. `takes_older` decides a conflict. With `only`, all other znodes stay
+        as they are."""
+        tree = partial(ScratchTree, self._db)
+        result = Merge(self.action.path, tree("now"), tree("wanted"), tree("newer"), tree("older"))
+        result.remains.gap = None if self.action.is_complete else _GAP
+        merger = _Merger(result, present, self._settings, takes_older)
+        own_sessions = {run.newest.header.session for run in self.action.runs}
+        for path, trace in self.traces():
+            if only is not None and path not in only:
+                trace.steps, trace.as_parent = [], None
+            merger.add(path, trace, own_sessions)
+        result.conflicts.sort()
+        result.remains.kept = dict(sorted(result.remains.kept.items()))
+        return result
+
+
+class _Merger:
+    """Fills a `Merge` with znodes, each of which comes before its parent."""
+
+    def __init__(
+        self,
+        result: Merge,
+        present: CurrentTree,
+        settings: TreeSettings,
+        takes_older: Callable[[str], bool],
+    ) -> None:
+        self._result = result
+        self._kept = result.remains.kept
+        self._present = present
+        self._settings = settings
+        self._takes_older = takes_older
+        self._growth: Counter[str] = Counter()
+        """By parent, the number of children that the undo adds."""
+        self._needed: set[str] = set()
+        """The ancestors of the deleted znodes that return, or that their clients must create."""
+        self._last_parent = ROOT, True
+
+    def add(self, path: str, trace: Trace, own_sessions: Container[int]) -> None:
+        result, found = self._result, node_at(self._present, path)
+        now = merging.lasting(found, self._settings)
+        is_needed = path in self._needed
+        steps = trace.steps_until(found, has_children=is_needed)
+        is_lost = self._note_victims(path, steps, found, own_sessions)
+        is_parent = bool(trace.counter or (now and num_children(now.stat)))
+        merged = merging.merge(steps, found, self._settings, is_parent=is_parent)
+        wanted = self._chosen(path, merged, found)
+        children = self._growth.pop(path, 0) + (num_children(now.stat) if now else 0)
+        if wanted is None and children:
+            wanted = now or self._parent_for_children(path, trace)
+            if now is not None:
+                self._kept.setdefault(path, NOT_EMPTY)
+        if wanted is not None:
+            result.refills_parents |= now is None and children > 0
+            wanted = merging.with_children(wanted, trace.counter * (is_needed or not now), children)
+            if trace.known:
+                result.remains.compare_acls(path, trace.known[0][1].acl, wanted.acl)
+            earlier = merging.lasting(steps[0].before, self._settings) if steps else None
+            if now and earlier and owner(now.stat) != owner(earlier.stat):
+                self._kept.setdefault(path, OTHER_TYPE)
+        parent = parent_and_name(path)[0]
+        self._needed.discard(path)
+        was_deleted = not now or any(step.after is None for step in steps)
+        if is_lost or (wanted and (is_needed or was_deleted)):
+            self._needed.add(parent)
+        if (now is None) != (wanted is None):
+            self._growth[parent] += 1 if now is None else -1
+        if not (is_below(path, result.top) or merging.is_same_content(now, wanted)):
+            result.top = path
+        result.now.put(path, now)
+        result.wanted.put(path, wanted)
+
+    def _chosen(self, path: str, merged: Merged, found: State) -> State:
+        """The state of a znode by itself, regardless of its children."""
+        now = merging.lasting(found, self._settings)
+        if now is None and merged.older and (found or not self._may_be_created(path)):
+            self._kept[path] = EPHEMERAL
+            return None
+        if not merged.is_conflict:
+            is_as_it_is = merging.is_same_content(now, merged.newer)
+            return now if is_as_it_is else merged.newer
+        self._result.conflicts.append(path)
+        self._result.newer.put(path, merged.newer)
+        self._result.older.put(path, merged.older)
+        if self._takes_older(path):
+            return merged.older
+        self._kept[path] = NEWER
+        return merged.newer
+
+    def _parent_for_children(self, path: str, trace: Trace) -> NamedNode:
+        """The state with which a missing znode returns, because a child returns."""
+        self._kept.pop(path, None)
+        states = [node for _, node in trace.known] + [step.after for step in trace.steps]
+        return next(node for node in states if node and merging.lasting(node, self._settings))
+
+    def _may_be_created(self, path: str) -> bool:
+        """Whether the nearest existing ancestor can have children."""
+        parent = parent_and_name(path)[0]
+        if parent != self._last_parent[0]:
+            nearest = next(filter(None, (node_at(self._present, up) for up in upwards(parent))))
+            self._last_parent = parent, merging.lasting(nearest, self._settings) is not None
+        return self._last_parent[1]
+
+    def _note_victims(
+        self, path: str, steps: list[Step], found: State, own_sessions: Container[int]
+    ) -> bool:
+        """Record the ephemerals of other open sessions that the action has deleted or changed.
+        Return whether one is lost."""
+        lost = len(self._result.remains.lost)
+        victims = merging.ephemeral_victims(steps, self._settings)
+        for session, victim in {owner(node.stat): node for node in reversed(victims)}.items():
+            if session in own_sessions or session not in self._present.sessions():
+                continue
+            if found is None or owner(found.stat) != session:
+                self._result.remains.lost.append(LostEphemeral(path, session))
+            elif merging.is_same_znode(found, victim) and not merging.is_same_content(
+                found, victim
+            ):
+                self._kept[path] = EPHEMERAL
+        return len(self._result.remains.lost) > lost
