@@ -9,7 +9,7 @@ from contextlib import ExitStack, redirect_stdout
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -25,7 +25,7 @@ from zkd.ops.local.processes import folder_of_server
 from zkd.ops.restore import aftermath, finding, live, reverting, undoing
 from zkd.ops.restore.actions import Action, WriteRange
 from zkd.ops.restore.finding import Found, Proposal
-from zkd.ops.restore.live import Preview, Request
+from zkd.ops.restore.live import Plan, Preview, Request
 from zkd.ops.restore.remains import EPHEMERAL, NEWER
 from zkd.ops.restore.reversal import Merge, PartOfMulti
 from zkd.plugins.trees import require_data
@@ -34,6 +34,15 @@ from zkd.storage.treefile.named import node_at
 KEEP_NEWER: Final = "newer"
 TAKE_OLDER: Final = "older"
 _EACH: Final = "each"
+
+
+class _Essence(NamedTuple):
+    """What must not change between the confirmation of a plan and its writes. `overridden` has a
+    hash of the newer state of each conflict that takes the older one. All other writes that clients
+    make meanwhile are kept."""
+
+    has_writes: bool
+    overridden: dict[str, int | None]
 
 
 class _NothingToUndo(Exception):
@@ -67,7 +76,9 @@ class ActionUndo:
             if ranges is not None:
                 action = finding.named(timeline, path, ranges)
             else:
-                proposal = finding.propose(timeline, path, partial(reverting.lacks_znodes, server))
+                proposal = finding.propose(
+                    timeline, path, partial(reverting.present_znodes, server)
+                )
                 if proposal.doubt or not self.yes or self.plan:
                     self._offer(timeline, proposal)
                 action = proposal.action or self._pick(proposal)
@@ -157,36 +168,46 @@ class ActionUndo:
                     undo = stack.enter_context(opened)
             except PartOfMulti as error:
                 raise self._with_wider_command(timeline, action, error) from None
-            was_empty = True
+            confirmed = None
             if self.plan or not self.yes:
-                with undo.previewed(self._takes_older) as (preview, merge):
-                    self._introduce(action, proposal, preview, merge)
-                    if self.plan:
-                        self._show(action, preview, merge)
-                        return None
-                    if preview.refusal is not None:
-                        raise OperatorError(preview.refusal.text, code=preview.refusal.code)
-                    with redirect_stdout(sys.stderr):  # beside the questions
-                        self._show(action, preview, merge)
-                        self._decide_conflicts(merge)
-                if self._decided:
-                    with (
-                        undo.previewed(self._takes_older) as (preview, merge),
-                        redirect_stdout(sys.stderr),
-                    ):
-                        self._show(action, preview, merge)
-                if not (was_empty := not preview.plan.counts) and (other := self._confirm()):
+                confirmed = self._preview(undo, proposal)
+                if self.plan:
+                    return None
+                if confirmed.has_writes and (other := self._confirm()):
                     return other
             job = stack.enter_context(undo.prepared(self._takes_older))
-            if self.yes:
+            if confirmed is None:
                 preview = Preview(job.past, job.request, job.plan, None)
                 self._introduce(action, proposal, preview, job.merge)
                 if not self.as_json:
                     self._show(action, preview, job.merge)
-            elif was_empty != (not job.plan.counts):
+            elif confirmed != self._essence(job.plan, job.merge):
                 raise undoing.outdated(self.request.below)
             self._carry_out(action, job)
         return None
+
+    def _preview(self, undo: reverting.Undo, proposal: Proposal) -> _Essence:
+        """Show the plan, and let the user decide its conflicts."""
+        action = undo.reversal.action
+        with undo.previewed(self._takes_older) as (preview, merge):
+            self._introduce(action, proposal, preview, merge)
+            if preview.refusal is not None and not self.plan:
+                raise OperatorError(preview.refusal.text, code=preview.refusal.code)
+            with redirect_stdout(sys.stdout if self.plan else sys.stderr):  # beside the questions
+                self._show(action, preview, merge)
+                self._decide_conflicts(merge)
+            shown = self._essence(preview.plan, merge)
+        if not self._decided:
+            return shown
+        with undo.previewed(self._takes_older) as (preview, merge), redirect_stdout(sys.stderr):
+            self._show(action, preview, merge)
+            return self._essence(preview.plan, merge)
+
+    def _essence(self, plan: Plan, merge: Merge) -> _Essence:
+        paths = filter(self._takes_older, merge.conflicts)
+        nodes = ((path, node_at(merge.newer, path)) for path in paths)
+        overridden = {path: node and hash((node.data, node.acl)) for path, node in nodes}
+        return _Essence(bool(plan.counts), overridden)
 
     def _introduce(
         self, action: Action, proposal: Proposal, preview: Preview, merge: Merge
@@ -208,7 +229,7 @@ class ActionUndo:
             if other.includes(action.newest):
                 warn(f"this is a part of a larger action, which {other.summary}: see `{command}`")
             else:
-                warn(f"an earlier action, which {other.summary}, is not undone: see `{command}`")
+                warn(f"this does not undo another action, which {other.summary}: see `{command}`")
 
     def _show(self, action: Action, preview: Preview, merge: Merge) -> None:
         if self.as_json and self.plan:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 from kazoo.client import KazooClient
@@ -128,6 +129,48 @@ def test_an_interrupted_deleteall_is_not_hidden_by_an_earlier_change_or_a_busy_a
     assert_fails(refusal, "action_required", "deleted 3 znodes")
     assert run_zkd(*advised(refusal), "--yes")[0] == 0
     assert (app.get("/busy")[0], len(app.get_children("/busy"))) == (b"wanted", 3)
+
+
+@pytest.mark.parametrize("children", [1, 3])
+def test_the_loss_of_all_children_is_not_hidden_by_an_earlier_change(
+    app: KazooClient, operator: KazooClient, undo: Undo, children: int
+) -> None:
+    fill(app, top := f"/emptied-{children}", children)
+    app.set(top, b"wanted")
+    operator.set(f"{top}/job-0000000000", b"looked at")
+    for name in operator.get_children(top):
+        operator.delete(f"{top}/{name}")
+    assert_fails(undo(top, "--yes"), "action_required", f"deleted {children} znode")
+
+
+def test_a_default_in_a_deleted_leaf_is_not_taken_for_the_mistake(
+    server: Server, app: KazooClient, operator: KazooClient, undo: Undo
+) -> None:
+    operator.delete(app.create("/leaf", b"precious"))
+    server.client().set(app.create("/leaf"), b"default")
+    assert_fails(undo("/leaf", "--yes"), "action_required", "deleted 1 znode")
+
+
+@pytest.mark.parametrize("beside", ["later writes", "a redeployment", "a released lock"])
+def test_a_wrong_value_is_undone_without_a_choice(
+    server: Server, app: KazooClient, operator: KazooClient, undo: Undo, beside: str
+) -> None:
+    top, other = "/plain-" + beside.split()[-1], server.client(auth_data=LOGIN)
+    fill(app, top)
+    if beside == "a redeployment":
+        other.delete(top, recursive=True)
+        fill(operator, top)
+    if beside == "a released lock":
+        multi = operator.transaction()
+        multi.set_data(top, b"wrong")
+        multi.delete(operator.create(f"{top}-lock", ephemeral=True))
+        multi.commit()
+    else:
+        operator.set(top, b"wrong")
+    for name in app.get_children(top) if beside == "later writes" else ():
+        other.set(f"{top}/{name}", b"updated")
+    status, text = undo(top, "--yes")
+    assert (status, app.get(top)[0]) == (0, b"settings"), text
 
 
 def test_a_multi_is_undone_whole(
@@ -295,6 +338,17 @@ def test_a_terminal_asks_for_the_action_and_for_each_conflict(
     assert (app.get("/asking")[0], app.get("/asking/c")[0]) == (b"good", b"old"), text
 
 
+def test_the_older_state_overrides_only_a_write_that_was_shown(
+    server: Server, app: KazooClient, operator: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    zxid = operator.set(app.create("/unseen", b"old"), b"bad").mzxid
+    arguments = "/unseen", "--action", hex(zxid), "--conflicts", "older"
+    write = partial(app.set, "/unseen", b"new")
+    result = answering_on_terminal(monkeypatch, server, "y", *arguments, meanwhile=write)
+    assert_fails(result, "concurrent_writes")
+    assert app.get("/unseen")[0] == b"new"
+
+
 def test_a_script_decides_single_conflicts(
     app: KazooClient, operator: KazooClient, undo: Undo
 ) -> None:
@@ -321,6 +375,8 @@ def test_a_deletion_at_the_beginning_of_the_history_is_not_called_exact(run_zkd:
         assert run_zkd("restore", "--data", server.data_dir, "--at", zxid, "--replace")[0] == 0
         server.start()
         server.client().delete("/cut", recursive=True)
-        report = report_of(run_zkd("undo", "/cut", server.data_dir, "--yes", "--json"))
+        undo = partial(run_zkd, "undo", "/cut", server.data_dir, "--json")
+        plan = report_of(undo("--plan"))
+        report = report_of(undo("--action", plan["action"], "--yes"))
         assert (report["created"], report["exact"]) == (2, False)
-        assert report["history_gap"]
+        assert plan["history_gap"] == report["history_gap"] is not None

@@ -12,7 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
-from tests.harness.errors import assert_error, assert_fails
+from tests.harness.errors import assert_error, assert_facts, assert_fails
 from tests.harness.variants import in_suite
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
@@ -78,9 +78,8 @@ def test_a_subtree_is_exported_and_imported(
     status, plan = run_zkd(*arguments, "--plan")
     assert (status, client.exists("/new")) == (0, None)
     assert "create /new/\\u202estrange\n" in plan
-    assert plan.endswith(
-        "planned: 8 created, 0 changed, 0 deleted, 0 unchanged, 1 ephemerals skipped\n"
-    )
+    assert "planned: 8 created, 0 changed, 0 deleted, 0 unchanged, 1 ephemerals skipped\n" in plan
+    assert "still different: skipped the ephemeral /new/deep/lock" in plan
     assert run_zkd(*arguments)[0] == 0
     assert {path.removeprefix("/new") for path in paths(client, "/new")} == {
         path.removeprefix("/app") for path in paths(client, "/app") - {"/app/deep/lock"}
@@ -108,11 +107,14 @@ def test_replace_and_delete_make_a_subtree_as_it_was(
     client.create("/app/members/one", makepath=True, ephemeral=True)
 
     arguments = ("subtree", "import", file, server.hosts)
-    assert run_zkd(*arguments) == (0, "1 created, 0 changed, 0 deleted, 7 unchanged\n")
+    status, printed = run_zkd(*arguments)
+    counts, remains = printed.splitlines()
+    assert (status, counts) == (0, "1 created, 0 changed, 0 deleted, 7 unchanged")
+    assert_facts(remains, "still different", "/app/text", "/app/binary", "--overwrite")
     assert client.get("/app/text")[0] == b"new"
     assert run_zkd(*arguments, "--delete")[0] == 2
     status, plan = run_zkd(*arguments, "--replace", "--delete", "--plan")
-    assert (status, set(plan.splitlines())) == (
+    assert (status, set(plan.partition("still different")[0].splitlines())) == (
         0,
         {
             "change the data of /app/text",
@@ -136,6 +138,14 @@ def test_replace_and_delete_make_a_subtree_as_it_was(
             "deleted": 3,
             "ephemerals_skipped": 0,
             "counters_advanced": 0,
+            "kept": [
+                {"path": "/app/members/one", "reason": "ephemeral"},
+                {"path": "/app/members", "reason": "not_empty"},
+            ],
+            "skipped": [],
+            "unreadable": [],
+            "counters_behind": [],
+            "exact": False,
         },
     )
     assert paths(client, "/app") == before | {"/app/members", "/app/members/one"}

@@ -146,7 +146,7 @@ def undo(tab: Tab, shoot: Shoot, shop: Shop) -> None:
     tab.open("tree", path="/shop/pricing", tab="changes")
     shoot("tree-changes")
     tab.page.locator(".run", has_text="Deleted").get_by_role("button").click()
-    tab.button("Whole subtree").click()
+    tab.shows("What other clients have done since is kept")
     shoot("tree-restore")
     tab.button("Restore").click()
     tab.shows("Restored")

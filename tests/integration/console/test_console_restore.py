@@ -227,7 +227,9 @@ def test_an_action_is_undone_with_its_conflicts_in_the_open(
         client.create(f"/incident/{name}", b"old", ALICE_ONLY)
     client.create("/incident/member", ephemeral=True)
     login = {"auth_data": [("digest", "alice:a")]}
-    running.client(**login).delete("/incident/c")
+    first_attempt = running.client(**login)
+    for name in "cb":
+        first_attempt.delete(f"/incident/{name}")
     running.client(**login).delete("/incident", recursive=True)
     for name in "ab":
         client.create(f"/incident/{name}", b"new", makepath=True)
@@ -266,6 +268,31 @@ def test_an_action_neither_shows_nor_writes_a_state_that_the_caller_may_not_read
     assert done["conflicts"] == done["lost_ephemerals"] == []
     assert "hidden" not in str(done)
     assert client.get("/private/was-closed")[0] == b"new"
+
+
+def test_an_action_below_a_closed_znode_is_not_found(client: KazooClient, bob: Api) -> None:
+    client.create("/walled/closed", acl=ALICE_ONLY, makepath=True)
+    client.set_acls("/walled", OPEN_ACL_UNSAFE)
+    for acl in (OPEN_ACL_UNSAFE, ALICE_ONLY):
+        path = client.create("/walled/closed/hidden-", b"old", acl, sequence=True)
+        action = hex(client.set(path, b"new").mzxid)
+        answer = bob.send("GET", "/restore", path="/walled", action=action).json
+        assert (answer.get("code"), "hidden" in str(answer)) == ("no_history", False)
+
+
+def test_the_end_of_a_page_does_not_cut_an_action(
+    running: Server, client: KazooClient, alice: Api
+) -> None:
+    other = running.client()
+    for number in range(6):
+        client.create(f"/paged/{number}", makepath=True)
+    for number in range(6):
+        client.set_acls(f"/paged/{number}", READABLE)
+        other.delete(other.create("/paged/passing"))
+    changes = alice.get("/history/subtree", path="/paged", limit=4)["changes"]
+    assert [(one["znodes"], one["complete"]) for one in changes if one["op"] == "setAcl"] == [
+        (6, True)
+    ]
 
 
 def test_the_console_undoes_no_part_of_a_multi(client: KazooClient, alice: Api) -> None:

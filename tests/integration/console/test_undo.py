@@ -177,11 +177,37 @@ def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Ser
         tab.button("Sign in").first.click()
         tab.sign_in("ops", "secret")
         tab.page.locator(".run", has_text="Data set").get_by_role("button", name="Undo").click()
-        tab.shows("ACLs stay as they are.")
+        expect(tab.page.locator(".plan")).to_have_text("Change/key data")
         tab.button("Restore").click()
         tab.shows("/key: 1 changed.")
         assert tab.errors == []
     assert read(client, "/key") == {"/key": (b"first", STAFF)}
+
+
+@pytest.mark.suite("console")
+def test_conflicts_are_decided_in_the_dialog(browser: Browser, server: testing.Server) -> None:
+    client = server.client(**DEPLOY)
+    for name in "abc":
+        client.create(f"/rivals/{name}", b"old", STAFF, makepath=True)
+    client.create("/rivals/member", ephemeral=True)
+    server.client(**DEPLOY).delete("/rivals", recursive=True)
+    for name in "ab":
+        client.create(f"/rivals/{name}", b"default", makepath=True)
+    with contextlib.closing(Tab(browser, port_of(server))) as tab:
+        tab.open("tree", path="/rivals", tab="changes")
+        tab.button("Sign in").first.click()
+        tab.sign_in("ops", "secret")
+        tab.page.locator(".run", has_text="Deleted").get_by_role("button", name="Undo").click()
+        counts = tab.page.locator(".plan-counts")
+        tab.shows("since written 2 znodes", "/rivals/a is more open than before")
+        tab.button("Take the older for all").click()
+        expect(counts).to_contain_text("Create1Change3")
+        tab.button("Keep the newer").first.click()
+        expect(counts).to_contain_text("Create1Change2")
+        tab.button("Restore").click()
+        tab.shows("Restored", "/rivals/a is kept", "has lost the ephemeral /rivals/member")
+        assert tab.errors == []
+    assert [client.get(f"/rivals/{name}")[0] for name in "abc"] == [b"default", b"old", b"old"]
 
 
 @pytest.mark.suite("console")

@@ -26,6 +26,7 @@ from zkd.tree.paths import upwards
 
 REPEAT_MS: Final = 600_000
 """The longest pause between two attempts of a recursive delete."""
+ATTEMPTS_MAX: Final = 10
 BATCH_PAUSE_MS: Final = 1000
 """The longest pause between two batches of different kinds that belong to one action."""
 RANGES_MAX: Final = 100
@@ -171,10 +172,13 @@ class _Group:
         )
 
     def repeats_deletion(self, run: Run, is_isolated: bool) -> bool:
-        """Whether the run is an earlier attempt of this deletion by the same client."""
+        """Whether the run is an earlier attempt of this deletion by the same client. A single
+        delete is taken to be deliberate."""
         oldest = self.runs[-1]
         return (
             (is_isolated or _precedes(run, oldest))
+            and run.count > 1
+            and len(self.runs) < ATTEMPTS_MAX
             and run.newest.zxid < oldest.oldest.zxid
             and abs(oldest.oldest.time_ms - run.newest.time_ms) <= REPEAT_MS
             and _may_be_same_client(run.newest, oldest.newest)

@@ -8,21 +8,24 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, islice
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import MULTI
+from zkd.base.jute.codec import long_at
 from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import PAUSE_MS, ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.history import time_text
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore.actions import REPEAT_MS, Action, WriteRange, actions_of
-from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, Position, Run, RunPage
+from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Position, Run, RunPage
+from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.tree.stat import CZXID, num_children
 
 CHANGES_SEARCHED: Final = 500_000
 CHANGES_GLANCED_AT: Final = 10_000
@@ -39,6 +42,10 @@ LATEST: Final = 5
 LATEST_OF_SESSION: Final = 2
 LARGEST: Final = 3
 """The numbers of actions that are offered."""
+PATHS_PROBED: Final = 1000
+
+Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
+"""Returns the present znodes at some paths, without their data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,15 +87,22 @@ def named(
             mend = "check the action's name, or try another member"
             raise OperatorError(what, path, mend, code="moment_unavailable")
         (session,) = first.sessions()
-        page = RunPage(Position(writes.last, {}), math.inf)
+        page, lowest = RunPage(Position(writes.last, {}), math.inf), writes.last
         for part in _parts(timeline, path, first.after, writes.last):
             check(page.count)
             changes = _changes(part, path)
             page.add([one for one in changes if one.header.session == session], part.first_ms)
+            lowest = part.after
+        if lowest > first.after:
+            raise timeline.gap(first.after, lowest)
         runs += page.runs
     if not (action := Action(runs)).counts:
         what = "this action has changed no znode at or below this path"
         raise OperatorError(what, path, "check the path and the action", code="no_change_recorded")
+    oldest, begins = runs[-1], timeline.spans()[-1]
+    if oldest.is_deletion and begins.first and oldest.oldest.time_ms - begins.first_ms <= PAUSE_MS:
+        found = _search(timeline, path, CHANGES_GLANCED_AT, oldest.newest.zxid, oldest.newest)
+        oldest.is_complete = (found.including(oldest.newest) or action).is_complete
     return action
 
 
@@ -109,18 +123,21 @@ def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> Found:
     return Found(actions, found.since_ms)
 
 
-def propose(timeline: ServerTimeline, path: str, lacks: Callable[[Action], bool]) -> Proposal:
+def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
     """Propose the action that last changed the znode itself, unless the history suggests that the
-    mistake is another one. `lacks` says whether znodes that an action has deleted are missing."""
+    mistake is another one."""
     if not (spans := timeline.spans()):
         raise OperatorError("the history is empty", timeline.store.where, "restore from a backup")
-    last, creation, deletion = _own_changes(timeline, path)
+    last, creation, deletion = _own_changes(timeline, path, present)
     if last is None:
         since = time_text(spans[-1].first_ms)
         what = f"the history has no change of this znode itself since {since}"
         return Proposal(doubt=OperatorError(what, path, code="no_change_recorded"))
     if last.op == DELETE:
         return _of_deletion(timeline, last)
+    if last.op not in (CREATE, SET_DATA, SET_ACL):
+        what = "a change of the ensemble's members cannot be undone"
+        raise OperatorError(what, path, "see `zkd ensemble`", code="nothing_to_undo")
     earlier = deletion and _before(timeline, deletion).including(deletion)
     if creation is not None and creation.zxid == last.zxid:
         what = f"this znode itself has not changed since its creation at {last.zxid:#x}"
@@ -129,17 +146,23 @@ def propose(timeline: ServerTimeline, path: str, lacks: Callable[[Action], bool]
             what = f"this znode was deleted at {deletion.zxid:#x}, and created again at "
             what, code = f"{what}{last.zxid:#x}", "node_exists"
         return Proposal(None, OperatorError(what, path, code=code), [earlier] if earlier else [])
-    proposal = _of_change(timeline, last)
+    proposal = _of_change(timeline, last, present)
     if not (earlier and creation and deletion):
         return proposal
     is_recent = last.time_ms - deletion.time_ms <= REPEAT_MS
     is_reaction = last.session == creation.session != deletion.session
-    is_lacking = earlier.size > 1 and lacks(earlier)
-    if is_recent + is_reaction + is_lacking > 1:
+    lacks_children = None in present(islice(earlier.paths(DELETE), PATHS_PROBED))
+    fills_blank = (last.op, last.version, creation.size) == (SET_DATA, 1, 0)
+    # An application has created the znode again, and has begun to write to it.
+    if (lacks_children and (is_recent or is_reaction)) or (
+        is_recent and fills_blank and creation.session != deletion.session
+    ):
         what = f"this znode was deleted at {deletion.zxid:#x}, and then created again and changed"
         others = [*filter(None, [proposal.action]), *proposal.related]
         return _doubtful(what, path, earlier, *others)
-    return Proposal(proposal.action, proposal.doubt, [*proposal.related, *[earlier] * is_lacking])
+    if is_recent or lacks_children:
+        return Proposal(proposal.action, proposal.doubt, [*proposal.related, earlier])
+    return proposal
 
 
 def whole(timeline: ServerTimeline, path: str, part: Action) -> Action:
@@ -175,7 +198,7 @@ def _of_deletion(timeline: ServerTimeline, last: HistoryEntry) -> Proposal:
     return Proposal(action, None, earlier)
 
 
-def _of_change(timeline: ServerTimeline, last: HistoryEntry) -> Proposal:
+def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) -> Proposal:
     path = last.path
     found = _search(timeline, path, CHANGES_SEARCHED, past=last)
     if (run := found.including(last)) is None and _is_reached(found, last):
@@ -184,15 +207,20 @@ def _of_change(timeline: ServerTimeline, last: HistoryEntry) -> Proposal:
     wider = [run] if run and not set(action.paths()).issuperset(run.paths()) else []
     if wider and (last.op == SET_ACL or last.cause == MULTI):
         return _doubtful("this change is part of a larger action", path, *wider, action)
-    later = [
+    later = [one for one in found.actions if one is not run and one.newest.zxid > last.zxid]
+    later.sort(key=lambda other: -other.size)
+    if deletions := [other for other in later if DELETE in other.counts and not _is_routine(other)]:
+        (node,) = present([path])
+        is_emptied = node is not None and not num_children(node.stat)
+        if is_emptied or any(other.is_isolated and other.size > 1 for other in deletions):
+            what = "a client has deleted znodes below this one since its last change"
+            return _doubtful(what, path, *deletions[:LARGEST], action)
+    others = [
         other
-        for other in filter(_is_notable, found.actions)
-        if other.is_isolated and other is not run and other.newest.zxid > last.zxid
+        for other in later
+        if _is_notable(other) or (other.is_isolated and DELETE in other.counts)
     ]
-    if later:
-        what = "a larger action has changed znodes below this one since its last change"
-        return _doubtful(what, path, *later[:LARGEST], action)
-    return Proposal(action, None, wider)
+    return Proposal(action, None, [*wider, *others[:LARGEST]])
 
 
 def _doubtful(what: str, path: str, *related: Action) -> Proposal:
@@ -201,8 +229,11 @@ def _doubtful(what: str, path: str, *related: Action) -> Proposal:
 
 def _is_notable(action: Action) -> bool:
     """Whether an action has removed or overwritten several znodes, and is no routine."""
-    is_routine = all(run.is_routine for run in action.runs) or not action.newest.session
-    return action.size > 1 and action.counts.keys() != {CREATE} and not is_routine
+    return action.size > 1 and action.counts.keys() != {CREATE} and not _is_routine(action)
+
+
+def _is_routine(action: Action) -> bool:
+    return all(run.is_routine for run in action.runs) or not action.newest.session
 
 
 def _is_reached(found: Found, change: HistoryEntry) -> bool:
@@ -210,13 +241,20 @@ def _is_reached(found: Found, change: HistoryEntry) -> bool:
 
 
 def _own_changes(
-    timeline: ServerTimeline, path: str
+    timeline: ServerTimeline, path: str, present: Lookup
 ) -> tuple[HistoryEntry | None, HistoryEntry | None, HistoryEntry | None]:
-    """The last change of a znode itself, its last creation and its last deletion."""
-    last = creation = None
-    steps = scanning.backwards(timeline, path, 0, MAX_ZXID)
-    for change in chain.from_iterable(changes for changes, _ in steps):
-        last = last or change
+    """The last change of a znode itself, its last creation and its last deletion. The changes since
+    the creation are skipped, because there may be millions."""
+
+    def changes(upto: int) -> Iterator[HistoryEntry]:
+        steps = scanning.backwards(timeline, path, timeline.spans()[-1].first, upto)
+        return chain.from_iterable(found for found, _ in steps)
+
+    last, creation = next(changes(MAX_ZXID), None), None
+    if last is None or last.op == DELETE:
+        return last, None, last
+    (node,) = present([path])
+    for change in changes(min(last.zxid, long_at(node.stat, CZXID)) if node else last.zxid):
         if change.op == DELETE:
             return last, creation, change
         creation = change if change.op == CREATE else creation

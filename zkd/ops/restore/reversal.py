@@ -29,6 +29,7 @@ from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.merging import BELOW, CHILD_CREATED, Event, Merged, State, Step, Trace
 from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
+from zkd.ops.restore.runs import CREATE, DELETE
 from zkd.plugins.trees import CurrentTree
 from zkd.storage import database
 from zkd.storage.treefile.named import NamedNode, node_at
@@ -120,7 +121,7 @@ def opened(
             db.pragma("synchronous", "off")
             db.execute(f"BEGIN; {_EVENTS}")
             written = scanning.transactions(timeline, action.path, after, action.newest.zxid)
-            events = _events(action, written, check)
+            events = _events(timeline, action, written, check)
             rows = ((*split(path), *event) for path, event in events)
             db.executemany("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
             db.execute("CREATE INDEX by_path ON event (parent DESC, name DESC)")
@@ -133,7 +134,10 @@ def opened(
 
 
 def _events(
-    action: Action, transactions: Iterable[list[TxnChange]], check: Callable[[], None]
+    timeline: ServerTimeline,
+    action: Action,
+    transactions: Iterable[list[TxnChange]],
+    check: Callable[[], None],
 ) -> Iterator[tuple[str, Event]]:
     """Yield what every session did to each znode during the action. Raises PartOfMulti."""
     last_parent = None
@@ -141,7 +145,8 @@ def _events(
         if number % CHECK_EVERY == 0:
             check()
         zxid, is_own = writes[0].zxid, action.includes(writes[0])
-        if is_own and (outside := _lasting_outside(writes, action.path)):
+        outside = _changed_outside(writes, action.path) if is_own else {}
+        if not all(_releases_ephemeral(timeline, change) for change in outside.values()):
             raise PartOfMulti(zxid, action.path, posixpath.commonpath([action.path, *outside]))
         for change in writes:
             if not is_below(change.path, action.path):
@@ -156,19 +161,24 @@ def _events(
                 yield parent, Event(False, CHILD_CREATED, zxid, number=counter)
 
 
-def _lasting_outside(writes: list[TxnChange], top: str) -> set[str]:
-    """The znodes outside a subtree that a transaction leaves changed. An ephemeral that it creates
-    belongs to its session, and stays."""
-    created: set[str] = set()
-    changed: set[str] = set()
+def _changed_outside(writes: list[TxnChange], top: str) -> dict[str, TxnChange]:
+    """The first change of each znode outside a subtree that a transaction leaves changed. An
+    ephemeral that it creates belongs to its session, and stays."""
+    changed: dict[str, TxnChange] = {}
     for change in writes:
-        if change.op == "delete" and change.path in created:
-            changed.discard(change.path)
-        elif not (is_below(change.path, top) or change.ephemeral):
-            if change.type in CREATES and change.path not in changed:
-                created.add(change.path)
-            changed.add(change.path)
+        if not (is_below(change.path, top) or change.ephemeral):
+            first = changed.setdefault(change.path, change)
+            if (first.op, change.op) == (CREATE, DELETE):
+                del changed[change.path]
     return changed
+
+
+def _releases_ephemeral(timeline: ServerTimeline, change: TxnChange) -> bool:
+    """Whether the history shows that a change deletes an ephemeral of its own session."""
+    steps = scanning.backwards(timeline, change.path, 0, change.zxid - 1)
+    earlier = (one for changes, _ in steps for one in changes) if change.op == DELETE else iter(())
+    creation = next((one for one in earlier if one.op == CREATE), None)
+    return creation is not None and creation.ephemeral and creation.session == change.session
 
 
 class Reversal:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
-from itertools import islice
-from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
@@ -24,21 +22,19 @@ from zkd.ops.restore.live import CREATE, Outcome, Plan, Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import CONCURRENT
 from zkd.ops.restore.reversal import Merge, Reversal
-from zkd.ops.restore.runs import DELETE
 from zkd.storage.repair.check import Progress
+from zkd.storage.treefile.named import NamedNode, node_at
 from zkd.storage.txnlog.log import MAX_ZXID
 
-PATHS_PROBED: Final = 1000
 TakesOlder = Callable[[str], bool]
 """Decides a conflict: true for the state before the action."""
 
 
-def lacks_znodes(server: Config, action: Action) -> bool:
-    """Whether one of the last znodes that an action has deleted is missing. Raises
-    OperatorError."""
+def present_znodes(server: Config, paths: Iterable[str]) -> list[NamedNode | None]:
+    """Return the znodes at some paths, without their data. Raises OperatorError."""
     with live.present_tree(server, committed_of(server)) as present:
-        paths = islice(action.paths(DELETE), PATHS_PROBED)
-        return any(present.node(path) is None for path in paths)
+        nodes = (node_at(present, path) for path in paths)
+        return [node and node._replace(data=None) for node in nodes]
 
 
 @contextmanager

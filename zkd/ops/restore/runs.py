@@ -85,6 +85,13 @@ class Run:
         """The number of changes."""
         return sum(entry.count for entry in self.entries.values())
 
+    def continues(self, change: HistoryEntry, ops: frozenset[str]) -> bool:
+        """Whether the session's previous transaction, which has this change and these operations,
+        belongs to the run. A znode is created only once in a run."""
+        is_again = ops == self.ops == {CREATE} and change.path in self.entries[CREATE].zxids
+        is_near = abs(self.oldest.time_ms - change.time_ms) <= PAUSE_MS
+        return ops == self.ops and is_near and not is_again
+
     @property
     def is_routine(self) -> bool:
         """Whether the run looks like the steady work of an application: it mostly writes the same
@@ -135,9 +142,14 @@ class RunPage:
         """Take the changes of whole transactions. The history was read down to `time_ms`."""
         self.activity.update(change.session for change in changes if change.ephemeral)
         for zxid, group in groupby(_deliberate(changes), lambda change: change.zxid):
-            if self._room <= 0:
+            transaction = list(group)
+            if self._room <= 0 and self._next is None:
+                self._end_runs_before(transaction[0].time_ms)
                 self.close(zxid)
-            self._add_transaction(list(group))
+            self._add_transaction(transaction)
+        self._end_runs_before(time_ms)
+
+    def _end_runs_before(self, time_ms: int) -> None:
         self.open = {
             session: run
             for session, run in self.open.items()
@@ -179,7 +191,7 @@ class RunPage:
         if not changes or first.zxid >= self._listed.get(session, first.zxid + 1):
             return
         run, ops = self.open.pop(session, None), frozenset(change.op for change in changes)
-        if run is None or run.ops != ops or abs(run.oldest.time_ms - first.time_ms) > PAUSE_MS:
+        if run is None or not run.continues(first, ops):
             run = Run(ops, first, first, self._numbers[session])
             self._numbers[session] += 1
             self.activity[session] += 1

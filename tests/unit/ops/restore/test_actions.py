@@ -100,14 +100,16 @@ def test_a_child_that_only_moves_a_counter_is_left_out() -> None:
 @pytest.mark.parametrize(
     ("script", "newest"),
     [
-        pytest.param("1-/a/x 2+/a/y . 3-/a/y 3-/a", "0x1,0x4..0x5", id="repeated"),
-        pytest.param("1-/a/x . 1-/a/y . 1-/a", "0x1..0x5", id="repeated in one shell"),
+        pytest.param("1-/a/w&-/a/x 2+/a/y . 3-/a/y 3-/a", "0x1,0x4..0x5", id="repeated"),
+        pytest.param("1-/a/w&-/a/x . 1-/a/y&-/a/z . 1-/a", "0x1..0x5", id="repeated in one shell"),
         pytest.param("1-/a/x 1-/a 2+/a 3-/a", "0x1..0x2,0x4", id="repeated after it came back"),
         pytest.param("1-/a/x 1-/a 2+/a 2+/a/x 3-/a/x 3-/a", "0x5..0x6", id="after an undo"),
-        pytest.param("1-/a/x ... 3-/a", "0x3", id="much later"),
-        pytest.param("9-/a/x 3-/a", "0x2", id="from another host"),
-        pytest.param("1+/a/x 1-/a/x 3-/a", "0x3", id="after an application's own deletion"),
-        pytest.param("1-/b 3-/a", "0x2", id="elsewhere"),
+        pytest.param("1-/a/w&-/a/x ... 3-/a", "0x3", id="much later"),
+        pytest.param("1-/a/x 3-/a", "0x2", id="after a single delete"),
+        pytest.param("1+/a 2-/a 1+/a", "0x3", id="a creation after another client's deletion"),
+        pytest.param("9-/a/w&-/a/x 3-/a", "0x2", id="from another host"),
+        pytest.param("1+/a/x 1-/a/w&-/a/x 3-/a", "0x3", id="after an application's own deletion"),
+        pytest.param("1-/b&-/c 3-/a", "0x2", id="elsewhere"),
         pytest.param(
             "1-/a/1 2+/a/2 1-/a/2 2+/a/3 1-/a/3 3-/a", "0x6", id="after the consumer of a queue"
         ),

@@ -38,6 +38,7 @@ from zkd.server.admin.console.values import Json
 from zkd.storage.treefile.named import NamedNode, node_at
 from zkd.tree.paths import is_below, upwards
 
+NO_ACTION: Final = "The history has no such action in this subtree that you may see."
 LISTED_MAX: Final = 50
 """The limit of the listed conflicts, and of each list of remaining differences."""
 
@@ -110,9 +111,9 @@ def _action(call: Call, timeline: ServerTimeline, limits: Limits) -> Action:
     try:
         action = finding.named(timeline, wish.path, wish.action, check)
     except OperatorError as error:
-        if error.code not in ("moment_unavailable", "no_change_recorded"):
+        if error.code not in ("moment_unavailable", "no_change_recorded", "log_gap"):
             raise
-        raise ApiError("no_history", "The history has no such action in this subtree.") from error
+        raise ApiError("no_history", NO_ACTION) from error
     if action.size > most:
         raise wish.beyond(f"console.restore.znodes ({most})")
     return action
@@ -121,8 +122,8 @@ def _action(call: Call, timeline: ServerTimeline, limits: Limits) -> Action:
 def _judged(
     call: Call, read: Reversal, present: CurrentTree, limits: Limits, *, shows_deleted: bool
 ) -> _JudgedUser:
-    """Find the znodes that the caller may not read. Raises Denied if the top of the action or a
-    missing ancestor is among them."""
+    """Find the znodes that the caller may not read. Raises Denied or ApiError if the top of the
+    action cannot be reached from the requested path, or a missing ancestor is among them."""
     top = read.action.path
     paths = [path for path, _ in read.traces()]
     closed: set[str] = set()
@@ -135,8 +136,10 @@ def _judged(
                 if not user.may_read(path, now, node):
                     closed.add(path)
     limits.check_time()
-    for path in upwards(top):
-        if path in closed and (path == top or present.node(path) is None):
+    for path in filter(closed.__contains__, reversed(upwards(top))):
+        if len(path) > len(limits.wish.path):  # its name is hidden too
+            raise ApiError("no_history", NO_ACTION)
+        if path == limits.wish.path or present.node(path) is None:
             raise history_routes.closed(path)
     return _JudgedUser(call.caller.may, (lambda *_: False) if shows_deleted else None, closed)
 

@@ -23,7 +23,7 @@ from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.ops.restore.actions import Action, actions_of
-from zkd.ops.restore.runs import DELETE, Position, Run, RunEntry, RunPage
+from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage
 from zkd.server.admin.console import acl_edits, past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -332,7 +332,7 @@ def subtree_changes(call: Call) -> Json:
     cursors, cursor = call.console.change_cursors, call.text("cursor")
     position = cursors.place(cursor) if cursor else Position(MAX_ZXID, {})
     _, after = allowed(call, path)
-    page = RunPage(position, limit, only_deletions=bool(call.text("op")))
+    page = RunPage(position, limit, only_deletions=bool(call.text("op")), follows=_is_followed)
     with past.opened(call.config, committed(call)) as timeline:
         _fill(timeline, page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
@@ -342,7 +342,7 @@ def subtree_changes(call: Call) -> Json:
     names, has_gaps = _names(call, path, [pair[1] for pair in entries], shows_deleted=shows_deleted)
     shown = [(*pair, own) for pair, own in zip(entries, names, strict=True) if own]
     senders = authors(call, [entry.newest for _, entry, _ in shown])
-    changes = [_fields(run, entry, own, actions[run]) for run, entry, own in shown]
+    changes = [_fields(entry, own, actions[run]) for run, entry, own in shown]
     following = page.following()
     return {
         "path": path,
@@ -352,6 +352,12 @@ def subtree_changes(call: Call) -> Json:
         "earlier_changes": earlier,
         "changes": [fields | author for fields, author in zip(changes, senders, strict=True)],
     }
+
+
+def _is_followed(run: Run) -> bool:
+    """Whether a page reads on to the beginning of a run. The steady work of an application, which
+    includes creations, may have no beginning within reach."""
+    return run.is_deletion or not (run.is_routine or CREATE in run.ops)
 
 
 def _fill(timeline: ServerTimeline, page: RunPage, path: str, after: int, upto: int) -> None:
@@ -401,7 +407,7 @@ def _up_to(top: str, path: str) -> list[str]:
     return [place for place in upwards(path) if len(place) >= len(top)]
 
 
-def _fields(run: Run, entry: RunEntry, names: list[str], action: Action) -> Json:
+def _fields(entry: RunEntry, names: list[str], action: Action) -> Json:
     newest, oldest = entry.newest, entry.oldest
     return {
         "op": newest.op,
@@ -410,7 +416,7 @@ def _fields(run: Run, entry: RunEntry, names: list[str], action: Action) -> Json
         "tops": len(entry.tops()),
         "znodes": len(entry.zxids),
         "count": entry.count,
-        "complete": run.is_complete or not run.is_deletion,
+        "complete": action.is_complete,
         "action": action.name,
         "action_path": action.path,
         "zxid": hexadecimal(newest.zxid),

@@ -31,6 +31,7 @@ function stateText(state) {
 /** The conflicts of a plan. `onDecide` gets the parameters `conflicts` and `older` of the next plan. */
 export function Conflicts({ plan: { conflicts, conflict_count }, onDecide }) {
   if (!conflict_count) return null;
+  const isWhole = conflicts.length === conflict_count;
   const chosen = new Set(conflicts.map((one) => one.chosen));
   function decide(path, state) {
     const older = conflicts.filter((one) => (one.path === path ? state : one.chosen) === "older");
@@ -41,7 +42,15 @@ export function Conflicts({ plan: { conflicts, conflict_count }, onDecide }) {
       <summary>Conflict at <${Path} path=${path} /> <span class="note">− newer, + older; gets the ${own}</span></summary>
       <${Diff} label="The two states" before=${stateText(newer)} after=${stateText(older)}
         same="The states differ, but not in the text that is compared." />
-      <div><${Choice} label="State of this znode" options=${STATES} value=${own} onChange=${(state) => decide(path, state)} /></div>
+      ${
+        isWhole &&
+        html`
+          <div>
+            <${Choice} label="State of this znode" options=${STATES} value=${own}
+              onChange=${(state) => decide(path, state)} />
+          </div>
+        `
+      }
     </details>
   `;
   return html`
@@ -54,8 +63,8 @@ export function Conflicts({ plan: { conflicts, conflict_count }, onDecide }) {
     <//>
     ${conflicts.map(conflict)}
     ${
-      conflict_count > conflicts.length &&
-      html`<p class="note">For the other ${count(conflict_count - conflicts.length)} conflicts, see zkd undo --plan.</p>`
+      !isWhole &&
+      html`<p class="note">To see all ${count(conflict_count)} conflicts, or to decide each, use zkd undo.</p>`
     }
   `;
 }

@@ -48,7 +48,7 @@ function Subject({ change: { path, paths, tops, znodes, complete, count: times }
 
 function Entry({ change, onUndo }) {
   const { op, complete, first_zxid, action, action_path } = change;
-  const canUndo = onUndo && complete && op !== "reconfig";
+  const canUndo = onUndo && (complete || op !== "delete") && op !== "reconfig";
   const undo = () => onUndo({ path: action_path, action });
   return html`
     <li class="run">
@@ -58,7 +58,7 @@ function Entry({ change, onUndo }) {
         <p class="note">
           <time>${moment(change.time_ms)}</time> · <${Author}
             change=${change} /> · from zxid <span class="mono">${first_zxid}</span>
-          ${!complete && " · It began earlier than the console searches: see zkd history."}
+          ${!complete && " · It may have begun earlier than this entry shows: see zkd undo --plan."}
         </p>
       </div>
       ${canUndo && html`<button type="button" class="button" onClick=${undo}>Undo…</button>`}
