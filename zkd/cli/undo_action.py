@@ -120,8 +120,10 @@ class ActionUndo:
 
     def _pick(self, proposal: Proposal) -> Action:
         """Ask for one of the offered actions. Without a terminal, raise the proposal's doubt."""
-        doubt, actions = proposal.doubt, self._offered.actions if self._offered else []
+        doubt, offered = proposal.doubt, self._offered
         assert doubt is not None
+        assert offered is not None
+        actions = offered.actions
         if actions and self._may_ask:
             click.echo(printable(f"{doubt.where}: {doubt.what}"), err=True)
             numbers = [str(number) for number in range(1, len(actions) + 1)]
@@ -131,8 +133,8 @@ class ActionUndo:
             return actions[int(answer) - 1]
         mend = "check the path, or see `zkd history -R`"
         if actions:
-            name = proposal.related[0].name if proposal.related else "ACTION"
-            command = self._command(self.request.below, name)
+            example = finding.likeliest(proposal, offered)
+            command = self._command(self.request.below, example.name if example else "ACTION")
             mend = (
                 f"nothing was changed; name one of the listed actions, as in `{command}`, or undo "
                 "the writes of all clients with --before ZXID"

@@ -76,6 +76,10 @@ def print_actions(path: str, found: Found) -> None:
         for _, last, count in action.parts:
             share = f"{plural(count, 'change')} " * (len(action.parts) > 1)
             print(f"     {time_text(last.time_ms)}, {share}by {printable(_client(last))}")
+    if found.unlisted:
+        print(
+            f"{plural(found.unlisted, 'further action')} not listed; name a lower path to see more"
+        )
     if found.since_ms is not None:
         print(f"actions before {time_text(found.since_ms)} may be missing; see `zkd history -R`")
 
@@ -90,7 +94,7 @@ def print_conflicts(merge: Merge, takes_older: TakesOlder, *, whole: bool) -> No
 
 def print_conflict(merge: Merge, path: str, is_older: bool | None, *, whole: bool) -> None:
     """Print both states of a conflict. `is_older` is None if the user is about to decide."""
-    print(f"conflict at {printable(path)}: another client has written it since")
+    print(f"conflict at {printable(path)}: another client has written or deleted it since")
     for name, tree in (("newer", merge.newer), ("older", merge.older)):
         mark = " (chosen)" * (is_older is not None and is_older == (name == "older"))
         if (node := node_at(tree, path)) is None:

@@ -106,7 +106,7 @@ def test_a_repeated_deleteall_is_one_action(
     fill(app, "/repeated")
     for name in operator.get_children("/repeated"):
         operator.delete(f"/repeated/{name}")
-    assert "deleted 3 znodes" in undo("/repeated", "--yes")[1], "an interrupted one is offered"
+    assert advised(undo("/repeated", "--yes"))[-1].startswith("0x"), "an interrupted one is advised"
     app.create("/repeated/late", b"late")
     server.client(auth_data=LOGIN).delete("/repeated", recursive=True)
     refusal = undo("/repeated", "--yes")
@@ -143,11 +143,34 @@ def test_the_loss_of_all_children_is_not_hidden_by_an_earlier_change(
     assert_fails(undo(top, "--yes"), "action_required", f"deleted {children} znode")
 
 
+def test_a_heartbeat_after_a_failed_deleteall_is_not_taken_for_the_mistake(
+    app: KazooClient, operator: KazooClient, undo: Undo, run_zkd: RunZkd
+) -> None:
+    fill(app, "/beating")
+    for name in operator.get_children("/beating")[:2]:
+        operator.delete(f"/beating/{name}")
+    app.set("/beating", b"heartbeat")
+    refusal = undo("/beating", "--yes")
+    assert_fails(refusal, "action_required", "deleted 2 znodes")
+    assert run_zkd(*advised(refusal), "--yes")[0] == 0
+    assert (app.get("/beating")[0], len(app.get_children("/beating"))) == (b"heartbeat", 3)
+
+
+def test_the_undo_of_an_applications_write_warns_of_the_overwrite_before_it(
+    app: KazooClient, operator: KazooClient, undo: Undo
+) -> None:
+    zxid = operator.set(app.create("/derived", b"good"), b"bad").mzxid
+    app.set("/derived", b"bad, and derived from it")
+    assert re.search(rf"warning: .*--action {zxid:#x}\b", undo("/derived", "--plan")[1])
+
+
 def test_a_default_in_a_deleted_leaf_is_not_taken_for_the_mistake(
     server: Server, app: KazooClient, operator: KazooClient, undo: Undo
 ) -> None:
     operator.delete(app.create("/leaf", b"precious"))
     server.client().set(app.create("/leaf"), b"default")
+    assert_fails(undo("/leaf", "--yes"), "action_required", "deleted 1 znode")
+    app.set("/leaf", b"the next value")
     assert_fails(undo("/leaf", "--yes"), "action_required", "deleted 1 znode")
 
 

@@ -10,6 +10,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
@@ -51,10 +52,12 @@ Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
 @dataclass(frozen=True, slots=True)
 class Found:
     """Actions, the newest first. `since_ms` is the time at which the search has ended; None if it
-    has reached the first transaction of the server."""
+    has reached the first transaction of the server. `unlisted` counts the actions that were found
+    and left out."""
 
     actions: list[Action]
     since_ms: int | None
+    unlisted: int = 0
 
     def including(self, change: HistoryEntry) -> Action | None:
         return next((action for action in self.actions if action.includes(change)), None)
@@ -120,7 +123,8 @@ def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> Found:
     own = [*filter(None, [proposal.action]), *proposal.related]
     by_name = {one.name: one for one in (*latest[:LATEST], *notable[:LARGEST], *own)}
     actions = sorted(by_name.values(), key=lambda action: (-action.newest.zxid, action.first))
-    return Found(actions, found.since_ms)
+    unlisted = sum(action.name not in by_name for action in found.actions)
+    return Found(actions, found.since_ms, unlisted)
 
 
 def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
@@ -151,8 +155,8 @@ def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
         return proposal
     is_recent = last.time_ms - deletion.time_ms <= REPEAT_MS
     is_reaction = last.session == creation.session != deletion.session
-    lacks_children = None in present(islice(earlier.paths(DELETE), PATHS_PROBED))
-    fills_blank = (last.op, last.version, creation.size) == (SET_DATA, 1, 0)
+    lacks_children = _lacks_znodes(earlier, present)
+    fills_blank = (last.op, creation.size) == (SET_DATA, 0) and (last.version == 1 or is_reaction)
     # An application has created the znode again, and has begun to write to it.
     if (lacks_children and (is_recent or is_reaction)) or (
         is_recent and fills_blank and creation.session != deletion.session
@@ -169,6 +173,15 @@ def whole(timeline: ServerTimeline, path: str, part: Action) -> Action:
     """Return the action at and below `path` that includes the last change of `part`."""
     return (
         _search(timeline, path, CHANGES_SEARCHED, past=part.newest).including(part.newest) or part
+    )
+
+
+def likeliest(proposal: Proposal, offered: Found) -> Action | None:
+    """The action that an example should name: a related one, or else the largest one by a client
+    that did nothing else there."""
+    commands = (one for one in offered.actions if one.is_isolated and _is_notable(one))
+    return next(iter(proposal.related), None) or max(
+        commands, key=lambda one: one.size, default=None
     )
 
 
@@ -220,7 +233,35 @@ def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) ->
         for other in later
         if _is_notable(other) or (other.is_isolated and DELETE in other.counts)
     ]
-    return Proposal(action, None, [*wider, *others[:LARGEST]])
+    earlier, is_application = _commands_before(timeline, last)
+    missing = [other for other in earlier if other.size > 1 and _lacks_znodes(other, present)]
+    if missing and is_application:
+        what = "an application has changed this znode after a client deleted znodes below it"
+        return _doubtful(what, path, *missing[:LARGEST], action)
+    return Proposal(action, None, [*wider, *[*others, *earlier][:LARGEST]])
+
+
+def _commands_before(timeline: ServerTimeline, last: HistoryEntry) -> tuple[list[Action], bool]:
+    """Return the isolated deletions and overwrites shortly before a change, the largest first, and
+    whether the session of that change had written there before, as an application does."""
+    search = partial(_search, timeline, last.path, upto=last.zxid - 1, past=last, far=True)
+    found = search(CHANGES_GLANCED_AT)
+    if is_application := any(other.newest.session == last.session for other in found.actions):
+        found = search(CHANGES_SEARCHED)
+    commands = [
+        other
+        for other in found.actions
+        if other.is_isolated
+        and other.newest.session != last.session
+        and last.time_ms - other.newest.time_ms <= REPEAT_MS
+        and (DELETE in other.counts or (is_application and CREATE not in other.counts))
+    ]
+    return sorted(commands, key=lambda other: -other.size), is_application
+
+
+def _lacks_znodes(action: Action, present: Lookup) -> bool:
+    """Whether one of the last znodes that an action has deleted is missing."""
+    return DELETE in action.counts and None in present(islice(action.paths(DELETE), PATHS_PROBED))
 
 
 def _doubtful(what: str, path: str, *related: Action) -> Proposal:
@@ -272,9 +313,12 @@ def _search(
     most: int,
     upto: int = MAX_ZXID,
     past: HistoryEntry | None = None,
+    *,
+    far: bool = False,
 ) -> Found:
     """Search backward from the zxid `upto` through `most` changes. With `past`, the search ends
-    earlier, where nothing can belong to the action of that change."""
+    earlier, where nothing can belong to the action of that change, or with `far` REPEAT_MS before
+    the change."""
 
     def follows(run: Run) -> bool:
         if run.is_deletion and past is not None and run.session == past.session:
@@ -282,7 +326,7 @@ def _search(
         return (run.is_deletion or run.ops == {SET_ACL}) and not run.is_routine
 
     page = RunPage(Position(upto, {}), math.inf, follows=follows)
-    reach_ms = REPEAT_MS if past is not None and past.op == DELETE else PAUSE_MS
+    reach_ms = REPEAT_MS if far or (past is not None and past.op == DELETE) else PAUSE_MS
     began_ms = -math.inf if past is None else past.time_ms
     searched, since_ms, lowest = 0, None, 0
     for part in _parts(timeline, path, 0, upto):

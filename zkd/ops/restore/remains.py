@@ -19,7 +19,7 @@ EPHEMERAL: Final = "ephemeral"
 OTHER_TYPE: Final = "type"
 CONCURRENT: Final = "concurrent"
 _REASONS: Final = {
-    NEWER: "another client has written it since",
+    NEWER: "another client has written or deleted it since",
     EXISTS: "it has other data or another ACL than before",
     NOT_EMPTY: "it has a child that stays",
     EPHEMERAL: "it or an ancestor is ephemeral, so only its client can write it",

@@ -14,7 +14,7 @@ const STATES = [
   ["older", "Take the older"],
 ];
 const REASONS = {
-  newer: "another client has written it since",
+  newer: "another client has written or deleted it since",
   not_empty: "it has a child that stays",
   ephemeral: "it or an ancestor is ephemeral",
   type: "it was created again with another type",
