@@ -559,6 +559,7 @@ class Engine:
     def _measure(self) -> None:
         space = self.space
         space.is_log_needed = self.learners_need_above != MAX_ZXID
+        space.appended, space.is_waiting = self.appended_bytes, self.full
         space.measure(self.keeper, self.tree)
         self._measure_at = space.measure_at
         self._measure_bytes = self.appended_bytes + space.measure_bytes

@@ -21,13 +21,14 @@ import pytest
 
 from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
-from tests.harness.disks import mounted
-from tests.harness.ensemble import Ensemble
+from tests.harness.disks import fill, mounted
+from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.process_tree import still
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.servers import Server
 from tests.harness.trees import read_tree
 from tests.harness.waiting import until
+from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd.storage.treefile.reader import open_tree
 
@@ -97,6 +98,40 @@ def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
         for event in ("log.full", "disk.low", "disk.gave_up", "history.failed"):
             assert f" {event} " not in log
         assert 1 <= log.count("disk.reclaimed") <= 4
+
+
+@pytest.mark.suite("scale")
+@pytest.mark.parametrize("crowded", [1, 3])
+def test_a_program_that_keeps_taking_all_space_costs_no_history_and_no_write(
+    ensemble: Ensemble, run_zkd: RunZkd, crowded: int
+) -> None:
+    leader, client = ensemble.leader(), ensemble.client()
+    servers = sorted(ensemble.servers.values(), key=lambda one: one is not ensemble.servers[leader])
+    deleted = client.create("/precious", b"keep me", include_data=True)[1].czxid + 1
+    client.delete("/precious")
+    create(servers[0].port, 10, 0)
+    for _ in range(5):
+        overwrite(servers[0].port, 10, 2 * MB, 100_000)
+        for server in servers:
+            assert run_zkd("snapshot", "--data", server.data_dir)[0] == 0
+    until(lambda: all(len(list(one.data_dir.glob("history/*-txns-*"))) > 1 for one in servers))
+    patterns = "history/*.zst", "snapshots/snapshot.*"
+    archives = [path for one in servers for own in patterns for path in one.data_dir.glob(own)]
+
+    writer, end = Writer(client), time.monotonic() + 60
+    writer.more()
+    while time.monotonic() < end:
+        ballasts = [fill(server.data_dir) for server in servers[:crowded]]
+        time.sleep(0.01)  # the neighbor's pace
+    for ballast in ballasts:
+        ballast.unlink()
+    writer.more()
+    ensemble.all_serve()
+    ensemble.alike(writer.stop())
+    assert [path for path in archives if not path.exists()] == []
+    for server in servers:
+        undo = "undo", "/precious", server.data_dir, "--action", hex(deleted), "--plan"
+        assert "create /precious" in run_zkd(*undo)[1]
 
 
 @pytest.mark.suite("scale")

@@ -6,7 +6,7 @@ import os
 import random
 import shutil
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -23,6 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.derived import storage_settings
 from zkd.ops.archive import recording
 from zkd.ops.archive.names import SegmentFile
+from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.space import archives_of
 from zkd.ops.archive.store import FolderStore
@@ -54,6 +55,8 @@ def test_a_large_volume_leaves_the_configured_limits_in_force():
     assert shares.log > 2048 * MB
     assert shares.step > 256 * MB
     assert shares.history == 9_999 * MB // 10
+    crowded = VolumeUsage(10_000 * MB, 400 * MB, tree=MB, history=500 * MB)
+    assert divide(crowded).history == shares.history, "other programs do not shorten the history"
 
 
 @pytest.fixture
@@ -216,30 +219,59 @@ def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
         assert engine.room_bytes > 16 * MB
 
 
-@system
-def test_another_program_displaces_the_log_then_the_history_then_old_snapshots(disk):
-    data, model = disk / "data", Model()
+def with_archives(data):
+    """Write old and recent history, snapshots of which the first is manual, and other files.
+    Return the archives, and the files that may be given up, in their order."""
     snapshots = [data / "snapshots" / f"snapshot.{zxid}.zkd" for zxid in range(1, 7)]
-    segments = [data / "history" / SegmentFile("0" * 8, n, n + 1, n, n).name for n in range(3)]
+    times = [1, 2, now_ms(), now_ms()]
+    names = [SegmentFile("0" * 8, n, n + 1, at, at).name for n, at in enumerate(times, 1)]
+    segments = [data / "history" / name for name in names]
     others = [data / "snapshots" / "snapshot.1.zkd.mine", data / "replaced-1" / "tree-1.db"]
     for path in snapshots + segments + others:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(bytes(MB // 2))
     by_hand_mark(snapshots[0]).touch()
     archives = archives_of(configuration.load(None, {"dataDir": str(data), "clientPort": "1"}))
-    gone = {}
+    return archives, [*segments[:2], *snapshots[1:3], segments[2], snapshots[0]]
+
+
+@system
+def test_the_tree_displaces_the_log_then_old_archives_then_the_last_day(disk):
+    archives, order = with_archives(disk / "data")
+    files, gone, model = list(disk.glob("data/*/*")), {}, Model()
     with closing(started(disk, archives=archives)) as engine:
-        for _ in range(20):
-            write(engine, [model.create("/a", bytes(100_000)), model.delete("/a")])
-        engine.tree.flush()
-        while engine.room_bytes > 0:
-            with (disk / "ballast").open("ab") as ballast:
-                ballast.write(bytes(MB // 4))
-            engine.space.settle(engine.keeper, engine.tree)
+        while engine.room_bytes > -MB // 2:
+            write(engine, [model.create(f"/n{model.zxid}", bytes(100_000))])
+            engine.tree.flush()
+            engine.work(1.0)
             gone |= {"log": None} if engine.log.meta.purged_to else {}
-            gone |= {path: None for path in snapshots + segments + others if not path.exists()}
+            gone |= {path: None for path in files if not path.exists() and path.name[0] != "."}
         assert engine.space.given_up["snapshots"] == 3 * MB // 2
-    assert list(gone) == ["log", *segments[:2], *snapshots[1:3], snapshots[0]]
+    assert list(gone) == ["log", *order]
+
+
+@system
+def test_another_program_that_takes_all_space_gets_no_archive(disk):
+    archives, order = with_archives(disk / "data")
+    model = Model()
+    with closing(started(disk, archives=archives)) as engine:
+        write(engine, [model.create("/a", b"x")])
+        for number in range(5):
+            with suppress(OSError), (disk / f"ballast{number}").open("wb", buffering=0) as ballast:
+                while ballast.write(bytes(MB // 16)):
+                    pass
+            engine.space.is_waiting = True
+            engine.space.settle(engine.keeper, engine.tree)
+        assert engine.room_bytes < 0
+    assert all(path.exists() for path in order)
+
+
+@system
+def test_what_the_server_would_give_up_counts_as_usable(disk):
+    archives, order = with_archives(disk / "data")
+    with closing(started(disk, archives=archives)) as engine:
+        removable = sum(path.stat().st_size for path in order)
+        assert engine.space.usable[disk / "data"] >= shutil.disk_usage(disk).free + removable
 
 
 def test_the_log_shrinks_after_a_purge(tmp_path, monkeypatch):

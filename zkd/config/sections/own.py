@@ -446,8 +446,7 @@ class OwnSettings:
         "snapshot.keep.share",
         kinds.REAL,
         0.2,
-        "Maximum fraction of the available disk space (free space plus their own size) that "
-        "snapshots may use.",
+        "Maximum fraction of the volume, without the tree, that snapshots may use.",
         minimum=0,
         maximum=1,
         reloadable=True,

@@ -49,7 +49,7 @@ def limits_of(config: Config) -> HistoryLimits:
     """Return the limits of a server's history, given its share of the volume. Raises OSError."""
     usage, retain = survey_of(config).history, config.history_retain
     shares = divide(usage)
-    unused = min(usage.free, shares.room - usage.history - usage.snapshots)
+    unused = min(usage.free, shares.room - usage.archives)
     return HistoryLimits(retain.time_ms, min(retain.size, shares.history), unused // 2)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final
 
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
@@ -51,10 +52,28 @@ def snapshot_is_due(
     share = min(1.0, max(own / max(1, limits.snapshot_bytes), 1 / PERIODS))
     txns = sum(count_between(segment.after, segment.last) for segment in above)
     return (
-        now_ms - base.time_ms >= limits.time_ms * share
+        is_outdated(base, above[-1].last_ms, limits.time_ms * share, now_ms)
         or sum(sizes.get(segment.name, 0) for segment in above) >= max(limits.room // PERIODS, own)
         or txns >= max(REPLAY_TXNS, REPLAY_TXNS_A_NODE * nodes)
     )
+
+
+def is_outdated(snapshot: SnapshotFile, written_ms: int, interval_ms: float, now_ms: int) -> bool:
+    """Whether a snapshot is an interval old, or was dated as far ahead by a clock that has been
+    corrected since. `written_ms` is the time of the last transaction, by the leader's clock."""
+    age_ms = now_ms - snapshot.time_ms
+    return max(age_ms, snapshot.time_ms - max(now_ms, written_ms)) >= interval_ms
+
+
+def plausible_times(times: Sequence[int], now_ms: int) -> list[int]:
+    """Correct the times of files, which are given in the order of their content. A wrong clock must
+    neither expire a file early nor keep it for ever. A time in the future therefore becomes that of
+    the next file, and a time before that of an earlier file becomes that file's."""
+    corrected, following = [], now_ms
+    for time_ms in reversed(times):
+        following = time_ms if time_ms <= now_ms else following
+        corrected.append(following)
+    return list(accumulate(reversed(corrected), max))
 
 
 def superfluous(
@@ -67,11 +86,16 @@ def superfluous(
     for file in parsed:
         if not isinstance(file, ManifestFile):
             timelines[file.timeline].append(file)
+    for files in timelines.values():
+        files.sort(key=_place)
+    times = {
+        name: plausible_times([*map(_time_ms, files)], now_ms) for name, files in timelines.items()
+    }
     gone: list[SnapshotFile | SegmentFile] = []
     kept: list[SnapshotFile | SegmentFile] = []
-    for name in sorted(timelines, key=lambda name: (name == present, _ended_ms(timelines[name]))):
-        files = sorted(timelines[name], key=_place)
-        count = _expired(files, name == present, limits.time_ms, now_ms)
+    for name in sorted(timelines, key=lambda name: (name == present, times[name][-1:])):
+        files = timelines[name]
+        count = _expired(files, times[name], name == present, limits.time_ms, now_ms)
         gone += files[:count]
         kept += files[count:]
     used = sum(sizes[file.name] for file in kept)
@@ -80,7 +104,7 @@ def superfluous(
             used -= sizes[file.name]
             gone.append(file)
     segments = [file for file in timelines.get(present, ()) if isinstance(file, SegmentFile)]
-    names = [file.name for file in gone if file != max(segments, key=_place, default=None)]
+    names = [file.name for file in gone if [file] != segments[-1:]]
     removed = set(names)
     return names + [
         file.name
@@ -92,20 +116,24 @@ def superfluous(
 
 
 def _expired(
-    files: Sequence[SnapshotFile | SegmentFile], is_present: bool, age: int, now: int
+    files: Sequence[SnapshotFile | SegmentFile],
+    times: Sequence[int],
+    is_present: bool,
+    age: int,
+    now: int,
 ) -> int:
     """Return how many of a timeline's first files are not needed to restore any moment of the last
     `age`."""
-    if not is_present and _ended_ms(files) < now - age:
+    if not is_present and max(times, default=0) < now - age:
         return len(files)
     snapshots = [at for at, file in enumerate(files) if isinstance(file, SnapshotFile)]
-    old_snapshots = [at for at in snapshots if _time_ms(files[at]) <= now - age]
+    old_snapshots = [at for at in snapshots if times[at] <= now - age]
     if old_snapshots:
         return old_snapshots[-1]
     begins_empty = any(isinstance(file, SegmentFile) and file.after == 0 for file in files[:1])
     oldest = now - (2 * age if begins_empty else age)  # these need no snapshot below them
     before_snapshots = files[: min(snapshots, default=len(files))]
-    young = (at for at, file in enumerate(before_snapshots) if _time_ms(file) >= oldest)
+    young = (at for at in range(len(before_snapshots)) if times[at] >= oldest)
     return next(young, len(before_snapshots))
 
 
@@ -117,7 +145,3 @@ def _place(file: SnapshotFile | SegmentFile) -> tuple[int, int]:
 
 def _time_ms(file: SnapshotFile | SegmentFile) -> int:
     return file.time_ms if isinstance(file, SnapshotFile) else file.last_ms
-
-
-def _ended_ms(files: Sequence[SnapshotFile | SegmentFile]) -> int:
-    return max(map(_time_ms, files), default=0)

@@ -10,8 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from zkd.ops.archive import retention as history_retention
 from zkd.ops.archive.names import SegmentFile, parse
+from zkd.ops.archive.retention import HistoryLimits, superfluous
+from zkd.ops.archive.segment import now_ms
 from zkd.storage.files import (
     HISTORY_NAME,
     SNAPSHOTS_NAME,
@@ -22,7 +23,7 @@ from zkd.storage.files import (
 )
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space.rule import UNLIMITED
-from zkd.storage.space.survey import Archive, VolumeSurvey, file_bytes
+from zkd.storage.space.survey import Archive, ArchiveSizes, VolumeSurvey, file_bytes
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -32,7 +33,9 @@ PAUSE: Final = 500
 RETRY_S: Final = 60.0
 """How long a directory counts as empty after one of its files could not be removed."""
 _HISTORY: Final = re.compile(r"[0-9a-f]{8}-(tree|txns)-[-0-9a-f]+\.zst")
-_DRAFT: Final = re.compile(r"\.tree\.\d+\.part")
+_DRAFT: Final = re.compile(r"\.tree\.\d+\.part|snapshot\..*-\d+\.tmp")
+PRECIOUS_MS: Final = 24 * 3600 * 1000
+"""The history that restores the moments of this last period is given up last."""
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.zkd|)(\.gz|\.snappy)?")
 
 
@@ -42,21 +45,21 @@ class _Folder:
     def __init__(self, path: Path, pattern: re.Pattern[str]) -> None:
         self._path, self._pattern = path, pattern
         self._sizes: dict[str, int] = {}
-        self._size = 0
+        self._removable: tuple[list[str], list[str]] = [], []
+        """The names of the spare and of the precious files, in the order in which they go."""
+        self._totals = ArchiveSizes()
         self._drafts: list[str] = []
         self._listed: float | None = None
         """The modification time of the directory for which `_sizes` is valid."""
         self._list_at = 0.0
 
-    def size(self) -> int:
+    def sizes(self) -> ArchiveSizes:
         if time.monotonic() >= self._list_at:
             self._list()
-        return self._size
-
-    def draft_bytes(self) -> int:
         with suppress(OSError):
-            return sum(file_bytes(self._path / name) for name in self._drafts)
-        return 0
+            drafts = sum(file_bytes(f"{self._path}/{name}") for name in self._drafts)
+            return self._totals._replace(drafts=drafts)
+        return self._totals
 
     def _names(self) -> list[str]:
         names = os.listdir(self._path)  # noqa: PTH208  a Path for each name is slow
@@ -64,85 +67,85 @@ class _Folder:
         return names
 
     def _list(self) -> None:
-        began, known, before = time.thread_time(), self._sizes, self._listed
-        self._sizes, self._size, self._listed = {}, 0, None
-        with suppress(OSError):
+        began, listed = time.thread_time(), self._listed
+        try:
             changed = self._path.stat().st_mtime
             is_settled = time.time() - changed > 2  # a further change would have a later time
-            self._sizes = (
-                known
-                if changed == before
-                else {
-                    name: known.get(name) or file_bytes(f"{self._path}/{name}")
+            if changed != listed:
+                self._sizes = {
+                    name: self._sizes.get(name) or file_bytes(f"{self._path}/{name}")
                     for name in self._names()
-                    if name in known or self._pattern.fullmatch(name)
+                    if name in self._sizes or self._pattern.fullmatch(name)
                 }
-            )
+                self._removable = self._classify()
             self._listed = changed if is_settled else None
-            self._size = self._removable_bytes()
+        except OSError:
+            self._sizes, self._removable, self._listed = {}, ([], []), None
+        if self._listed is None or self._listed != listed:
+            spare, precious = (sum(map(self._sizes.__getitem__, own)) for own in self._removable)
+            self._totals = ArchiveSizes(
+                spare, precious, sum(self._sizes.values()) - spare - precious
+            )
         self._list_at = time.monotonic() + PAUSE * (time.thread_time() - began)
 
-    def trim(self, room: int, *, plan: bool = False) -> int:
+    def give_up(self, size: int, *, precious: bool, plan: bool = False) -> int:
+        self._listed = None  # files become spare with time
         self._list()
         removed = 0
         try:
-            for name in self._beyond(room):
+            for name in self._removable[precious]:
+                if removed >= size:
+                    break
                 if not plan:
                     (self._path / name).unlink(missing_ok=True)
                     by_hand_mark(self._path / name).unlink(missing_ok=True)
                 removed += self._sizes[name]
             self._list_at = 0.0
         except OSError:
-            self._size, self._list_at = 0, time.monotonic() + RETRY_S
+            self._totals, self._listed = ArchiveSizes(fixed=sum(self._totals) - removed), None
+            self._list_at = time.monotonic() + RETRY_S
         return removed
 
-    def _removable_bytes(self) -> int:
-        return sum(self._sizes[name] for name in self._beyond(0))
-
-    def _beyond(self, room: int) -> list[str]:
-        """Return the names of the files to remove so that the removable ones fit into `room`."""
+    def _classify(self) -> tuple[list[str], list[str]]:
+        """Return the value of `_removable` for `_sizes`."""
         raise NotImplementedError
 
 
 class _History(_Folder):
     """The history, which loses its oldest files first."""
 
-    def _removable_bytes(self) -> int:
-        return sum(self._sizes.values())  # the working reserve covers the last segment
-
-    def _beyond(self, room: int) -> list[str]:
+    def _classify(self) -> tuple[list[str], list[str]]:
         segments = [file for name in self._sizes if isinstance(file := parse(name), SegmentFile)]
         present = max(segments, key=lambda file: file.last_ms).timeline if segments else ""
-        limits = history_retention.HistoryLimits(UNLIMITED, room)
-        return history_retention.superfluous(self._sizes, present, limits, 0)
+        spare, every = (
+            superfluous(self._sizes, present, limits, now_ms())
+            for limits in (HistoryLimits(PRECIOUS_MS, UNLIMITED), HistoryLimits(PRECIOUS_MS, 0))
+        )
+        return spare, every[len(spare) :]
 
 
 class _Snapshots(_Folder):
     """The snapshots of the bundled formats, except the newest `autopurge.snapRetainCount` of each.
-    The oldest go first, and manual ones last."""
+    The oldest go first. Manual ones are precious."""
 
     def __init__(self, config: Config) -> None:
         super().__init__(config.data_dir / SNAPSHOTS_NAME, _SNAPSHOT)
         self._config = config
 
-    def _beyond(self, room: int) -> list[str]:
-        if not self._config.purge:
-            return []
+    def _classify(self) -> tuple[list[str], list[str]]:
         formats: dict[str, list[tuple[int, str]]] = defaultdict(list)
         for name, size in self._sizes.items():
-            if size and (match := _SNAPSHOT.fullmatch(name)):
+            if size and self._config.purge and (match := _SNAPSHOT.fullmatch(name)):
                 formats[match[2]].append((int(match[1], 16), name))
         count = self._config.autopurge_snap_retain_count
-        old = [file for files in formats.values() for file in sorted(files)[:-count]]
-        if room:
-            old.sort(key=lambda file: (by_hand_mark(self._path / file[1]).exists(), file))
-        while old and (room := room - self._sizes[old[-1][1]]) >= 0:
-            old.pop()
-        return [name for _, name in old]
+        removable: tuple[list[str], list[str]] = [], []
+        for _, name in sorted(file for own in formats.values() for file in sorted(own)[:-count]):
+            removable[by_hand_mark(self._path / name).exists()].append(name)
+        return removable
 
 
 def archives_of(config: Config) -> dict[str, Archive]:
-    """Return a server's archives by the names of their directories, in the order of giving up."""
+    """Return a server's archives by the names of their directories."""
     history = _History(config.data_dir / HISTORY_NAME, _HISTORY)
     return {HISTORY_NAME: history, SNAPSHOTS_NAME: _Snapshots(config)}
 

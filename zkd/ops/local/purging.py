@@ -45,7 +45,7 @@ def give_up(config: Config, *, plan: bool) -> dict[str, int]:
         if not plan and is_locked(config.data_dir):
             sizes = _order(config)
         else:
-            sizes = Counter(survey_of(config).trim_archives(plan=plan))
+            sizes = survey_of(config).give_up_at_once(plan=plan)
             estimate = _estimate(config)
             sizes += _settle(config) if estimate.total() and not plan else estimate
     return {kind: sizes[kind] for kind in KINDS}

@@ -324,9 +324,8 @@ def _old_snapshots(
         plugins = loader.load(config.raw, "snapshot")
         forms = {plugin.item.name: plugin.item for plugin in plugins.snapshots}.values()
     there = {form.name: _whole(folder, form) for form in forms}
-    free = os.statvfs(folder)
-    own = sum(path.stat().st_size for path in folder.iterdir() if path.is_file())
-    room = config.snapshot_keep_share * (free.f_bavail * free.f_frsize + own)
+    volume = survey_of(config).snapshots  # what is free at this moment decides nothing
+    room = config.snapshot_keep_share * (volume.total - volume.tree)
     rule = RetentionRule(
         newest=config.autopurge_snap_retain_count,
         hourly=config.snapshot_keep_hourly,

@@ -43,6 +43,9 @@ ASK_AGAIN_S: Final = 5.0
 POLL_S: Final = 0.02
 """The interval between checks for the supervisor's stop order while waiting for a retry."""
 
+START_BYTES: Final = 8 * STEP_MIN
+"""What a start on a full disk deletes of the archives."""
+
 
 def run_pending_restores(
     config: Config, settings: StorageSettings, log: Log, alive: Callable[[], None]
@@ -118,7 +121,7 @@ def trim_archives(config: Config) -> dict[str, int]:
     with suppress(OSError):  # the engine reports an unusable directory
         survey = survey_of(config)
         if survey.tree.tree and min(survey.tree.free, survey.log.free) < STEP_MIN:
-            return survey.trim_archives()
+            return survey.give_up_at_once(START_BYTES)
     return {}
 
 

@@ -200,11 +200,13 @@ class StorageMetrics(Metrics):
         return {str(folder): free_bytes(folder) for folder in self._folders}
 
     def _disk_full(self) -> dict[str, float]:
-        """Return the seconds until each shrinking disk is full, at the rate of the last hour."""
+        """Return the seconds until each shrinking disk is full, at the rate of the last hour.
+        Files that the server would give up by itself count as free."""
         now = time.monotonic()
         seconds: dict[str, float] = {}
         for folder, samples in self._free.items():
-            free = free_bytes(folder)
+            if (free := self._engine.space.usable.get(folder)) is None:
+                continue
             left_s = seconds_left(samples, now, free)
             if left_s is not None:
                 seconds[str(folder)] = left_s

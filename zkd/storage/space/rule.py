@@ -3,6 +3,7 @@
 The tree comes first, then a working reserve, old snapshots, the history and the old part of the
 log. Each gets a part of what those before it have left, so space is given up in the reverse order.
 Other programs' files, and files that the server never removes, only make the volume smaller.
+giving_up.py decides when an archive actually has to give up its part.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ RESERVE_MAX: Final = 256 * MIB
 """The working reserve is a third of what the server can use, within these limits. It never exceeds
 a third of the volume."""
 HISTORY_SHARE: Final = 10
-"""The history takes at most this part of the space that the tree has left."""
+"""The history takes at most this part of the volume without the tree."""
 STEPS: Final = 12
 """The number of steps in the working space. The two WALs and the unflushed log take up to six. The
 others are for writes in flight, and for the least shares of the log and the history."""
@@ -45,6 +46,24 @@ class VolumeUsage:
     """The snapshots that may be removed."""
     promised: int = 0
     """The part of `free` that the tree's pending changes and the file `reserve` will take."""
+    other: int = 0
+    """The server's files that the rule does not divide: unfinished copies, the newest snapshots,
+    and the file `reserve`."""
+
+    @property
+    def archives(self) -> int:
+        return self.history + self.snapshots
+
+    @property
+    def working(self) -> int:
+        """The space that the server can use without deleting an archive."""
+        return self.free + self.log + self.wals - self.promised
+
+    @property
+    def foreign(self) -> int:
+        """The space that other programs and the file system itself take."""
+        own = self.tree + self.log + self.wals + self.archives + self.other
+        return self.total - self.free - own
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,19 +86,18 @@ def divide(usage: VolumeUsage, *, keeps_log: bool = False, is_needed: bool = Fal
     """Divide a volume. The log leaves half of the rest free for copies of the tree, unless
     `keeps_log` says that the operator has turned purging off. While the log `is_needed` by a
     learner, it gets the rest up to NEEDED_MAX, and at least NEEDED_STEPS."""
-    beside_tree = usage.free + usage.log + usage.wals + usage.history + usage.snapshots
+    beside_tree = usage.free + usage.log + usage.wals + usage.archives
     reserve = 0
     if usage.tree or usage.log:
         wanted = max(RESERVE_MIN, (beside_tree + usage.tree) // RESERVE_SHARE)
         reserve = min(wanted, RESERVE_MAX, usage.total // RESERVE_SHARE)
     available = beside_tree - usage.promised
     room = available - reserve
-    least = max(STEP_MIN, min(reserve, available) // STEPS)
+    least = max(STEP_MIN, min(reserve, usage.working) // STEPS)
 
-    left = snapshots = max(0, room)
-    left -= min(left, usage.snapshots)
-    history = min(max(left, least // 2), max(0, available) // HISTORY_SHARE)
-    left -= min(left, history, usage.history)
+    snapshots = max(0, room)
+    history = max(0, usage.total - usage.tree) // HISTORY_SHARE
+    left = max(0, room - usage.archives)
     log = left if keeps_log else max(0, left - usage.wals) // 2
     if is_needed:
         log = max(log, min(left - usage.wals, NEEDED_MAX))

@@ -5,11 +5,13 @@ from __future__ import annotations
 import time
 from collections import Counter
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import apsw
 
 from zkd.storage.files import DiskReserve
+from zkd.storage.space.giving_up import Memory, decide
 from zkd.storage.space.rule import MIB, divide
 from zkd.storage.space.survey import Archive, VolumeSurvey
 from zkd.storage.treefile.writer import TreeWriter
@@ -43,21 +45,31 @@ class Steward:
         """Whether a learner is still to be sent transactions from the log."""
         self.is_ordered = False
         """Whether `zkd purge` is waiting for all free pages to be returned."""
+        self.is_waiting = False
+        """Whether a full disk keeps the log from taking writes."""
+        self.appended = 0
+        """The bytes that the log has taken so far."""
+        self.usable: dict[Path, int] = {}
+        """By directory, the free space plus what the server would give up by itself."""
         self.given_up: Counter[str] = Counter()
         """The bytes given up so far, for "free_pages", "log", "history" and "snapshots"."""
         self.measure_at = 0.0
         self.measure_bytes = 0
         """The next measurement is due at this monotonic time, or after this many appended bytes."""
-        self._free = self._tree_bytes = self._wal_bytes = 0
+        self._free = self._tree_bytes = self._wal_bytes = self._appended_before = 0
+        self._memories: dict[int, tuple[Memory, int]] = {}
+        """By device: what giving_up.py remembers, and `VolumeUsage.other` at that time."""
 
     def measure(self, keeper: LogKeeper, tree: TreeWriter) -> None:
-        """Measure the volumes, trim the archives, and give the log and the tree their limits."""
+        """Measure the volumes, give up archives, and give the log and the tree their limits."""
         now, log = time.monotonic(), keeper.log
         self.measure_at = now + MEASURE_S
         values = log.values.file_bytes() + log.values.closing_bytes()
         try:
             survey = VolumeSurvey(tree.path, log.path, values, self._archives)
-            survey.log.promised += 0 if self._reserve.held else self._reserve.size
+            held = self._reserve.size * self._reserve.held
+            survey.log.promised += self._reserve.size - held
+            survey.log.other += held
         except OSError:  # the engine notices a removed directory
             self.is_behind = False
             return
@@ -71,17 +83,22 @@ class Steward:
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
         survey.tree.promised += size - survey.tree.tree
-        self.given_up.update(survey.trim_archives())  # not for changes that may be overwrites
+        withheld = self._give_up(survey, now)  # not for changes that may be overwrites
+        volumes = {tree.path.parent: survey.tree, log.path.parent: survey.log}
+        self.usable = {
+            folder: usage.free + usage.log + usage.wals + usage.archives
+            for folder, usage in volumes.items()
+        }
         survey.tree.promised += max(0, -reusable)
         keeps_log = not keeper.settings.purge
         of_tree = divide(survey.tree, keeps_log=keeps_log, is_needed=self.is_log_needed)
         of_log = divide(survey.log, keeps_log=keeps_log, is_needed=self.is_log_needed)
-        self.room_bytes = of_tree.room + max(0, reusable)
+        self.room_bytes = of_tree.room - withheld + max(0, reusable)
         if survey.history is survey.tree:  # the admin process may be slow to give up its copy
             self.room_bytes += min(survey.drafts, of_tree.reserve // 2)
         self.room_after = (zxid, self.room_bytes + tree.pinned_bytes)
 
-        is_tight = of_tree.room < of_tree.reserve + survey.tree.history + survey.tree.snapshots
+        is_tight = of_tree.room < of_tree.reserve + survey.tree.archives
         at_once = self.is_ordered or (is_tight and reusable > of_tree.step // 4)
         tree.limit(of_tree.step, of_log.step, survey.tree.free, survey.tree_wal, at_once=at_once)
         keeper.limit(of_log.log, of_log.step, survey.log_wal, at_once=self.is_ordered)
@@ -95,6 +112,25 @@ class Steward:
         self.measure_bytes = min(MEASURE_BYTES, of_tree.step // 4, of_log.step // 4)
         if self.is_behind:
             self.measure_at = now + HURRIED_S
+
+    def _give_up(self, survey: VolumeSurvey, now: float) -> int:
+        """Delete the archives that the server's writes need. Returns the bytes of those on the
+        tree's volume that are withheld, because another program would take their space."""
+        appended, self._appended_before = self.appended - self._appended_before, self.appended
+        withheld = 0
+        for device, usage in survey.with_archives().items():
+            memory, other = self._memories.get(device, (Memory(), usage.other))
+            reading = survey.reading(usage, now)._replace(
+                written=appended + max(0, usage.other - other),
+                is_waiting=self.is_waiting,
+                is_ordered=self.is_ordered,
+            )
+            decision = decide(reading, memory)
+            self._memories[device] = decision.memory, usage.other
+            self.given_up.update(survey.give_up(usage, decision))
+            if usage is survey.tree and decision.memory.is_holding:
+                withheld = usage.archives
+        return withheld
 
     def _count(self, keeper: LogKeeper, tree: TreeWriter) -> None:
         self.given_up["log"] += keeper.given_up

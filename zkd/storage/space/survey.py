@@ -3,24 +3,38 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from pathlib import Path
-from typing import Protocol
+from typing import Final, NamedTuple, Protocol
 
-from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME
+from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, TREES
+from zkd.storage.space.giving_up import Decision, Memory, Reading, decide
 from zkd.storage.space.rule import UNLIMITED, VolumeUsage, divide
+
+_ARCHIVES: Final = (HISTORY_NAME, SNAPSHOTS_NAME)
+"""The archives, in the order in which their spare files go, and then their precious ones."""
 
 
 class Archive(Protocol):
     """A directory with files that can be given up: the history, or the snapshots."""
 
-    def size(self) -> int:
-        """Return the bytes that can be given up."""
+    def sizes(self) -> ArchiveSizes:
+        """Measure the directory."""
 
-    def draft_bytes(self) -> int:
-        """Return the size of an unfinished copy of the tree that its writer would give up."""
+    def give_up(self, size: int, *, precious: bool, plan: bool = False) -> int:
+        """Remove spare or precious files of at least `size` bytes, or all of them. With `plan`,
+        only count them. Returns their bytes."""
 
-    def trim(self, room: int, *, plan: bool = False) -> int:
-        """Reduce `size` to `room`, unless `plan` is set. Returns the bytes removed."""
+
+class ArchiveSizes(NamedTuple):
+    """The bytes in an archive. `spare` and `precious` can be given up (giving_up.py)."""
+
+    spare: int = 0
+    precious: int = 0
+    fixed: int = 0
+    """The complete files that are never given up."""
+    drafts: int = 0
+    """The unfinished copies of the tree."""
 
 
 def file_bytes(path: Path | str) -> int:
@@ -39,8 +53,13 @@ class VolumeSurvey:
         dataDir. Raises OSError."""
         self._volumes: dict[int, VolumeUsage] = {}
         self._archives = archives
-        self._sizes = sizes = {name: archive.size() for name, archive in archives.items()}
-        self.drafts = sum(archive.draft_bytes() for archive in archives.values())
+        sizes = {name: archive.sizes() for name, archive in archives.items()}
+        self._sizes = {name: sizes.get(name, ArchiveSizes()) for name in _ARCHIVES}
+        self.drafts = self._sizes[HISTORY_NAME].drafts
+        """The copy of the tree that the history is making, and would give up."""
+        received = sum(
+            file_bytes(path) for path in tree.parent.glob(f"{TREES}*") if _is_other(path, tree)
+        )
         self.tree, self.log = self._volume(tree.parent), self._volume(log.parent)
         self.tree.tree = file_bytes(tree)
         self.log.log = file_bytes(log) + values
@@ -49,8 +68,11 @@ class VolumeSurvey:
         self.log.wals += self.log_wal
         self.history = self._archive_volume(f"{tree.parent}/{HISTORY_NAME}")
         self.snapshots = self._archive_volume(f"{tree.parent}/{SNAPSHOTS_NAME}")
-        self.history.history = sizes.get(HISTORY_NAME, 0)
-        self.snapshots.snapshots = sizes.get(SNAPSHOTS_NAME, 0)
+        self.history.history = sum(self._sizes[HISTORY_NAME][:2])
+        self.snapshots.snapshots = sum(self._sizes[SNAPSHOTS_NAME][:2])
+        self.tree.other += received
+        for name, own in self._sizes.items():
+            self._volume_of(name).other += own.fixed + own.drafts
 
     def _volume(self, folder: Path | str) -> VolumeUsage:
         device = os.stat(folder).st_dev  # noqa: PTH116
@@ -68,14 +90,45 @@ class VolumeSurvey:
         except OSError:
             return self.tree
 
-    def trim_archives(self, *, plan: bool = False) -> dict[str, int]:
-        """Reduce the archives that reach into a working reserve to their shares, and return the
-        bytes removed from each. Until then, the admin process applies their retention."""
-        removed = {}
-        for name, archive in self._archives.items():
-            usage = self.history if name == HISTORY_NAME else self.snapshots
-            shares = divide(usage)
-            share = shares.history if name == HISTORY_NAME else shares.snapshots
-            if self._sizes[name] > share and usage.history + usage.snapshots > shares.room:
-                removed[name] = archive.trim(share, plan=plan)
+    def _volume_of(self, name: str) -> VolumeUsage:
+        return self.history if name == HISTORY_NAME else self.snapshots
+
+    def with_archives(self) -> dict[int, VolumeUsage]:
+        """The volumes that have an archive, by their devices."""
+        volumes = self._volumes.items()
+        return {key: one for key, one in volumes if one is self.history or one is self.snapshots}
+
+    def reading(self, usage: VolumeUsage, now: float) -> Reading:
+        """Describe a volume for giving_up.py, without what the server writes."""
+        own = [sizes for name, sizes in self._sizes.items() if self._volume_of(name) is usage]
+        spare, precious = sum(one.spare for one in own), sum(one.precious for one in own)
+        reserve = divide(usage).reserve
+        return Reading(now, usage.free, reserve, usage.working, usage.foreign, spare, precious)
+
+    def give_up(
+        self, usage: VolumeUsage, decision: Decision, *, plan: bool = False
+    ) -> Counter[str]:
+        """Carry out the decision for a volume, and return the bytes removed from each archive."""
+        removed: Counter[str] = Counter()
+        for is_precious, size in ((False, decision.spare), (True, decision.precious)):
+            for name in _ARCHIVES:
+                if size > 0 and self._sizes[name][is_precious] and self._volume_of(name) is usage:
+                    freed = self._archives[name].give_up(size, precious=is_precious, plan=plan)
+                    removed[name] += freed
+                    size -= freed
         return removed
+
+    def give_up_at_once(self, most: int = UNLIMITED, *, plan: bool = False) -> Counter[str]:
+        """Free up to `most` bytes of each working reserve, while no server watches the volumes."""
+        removed: Counter[str] = Counter()
+        for usage in self.with_archives().values():
+            reading = self.reading(usage, 0.0)
+            reserve = min(reading.reserve, reading.working + most)
+            decision = decide(reading._replace(reserve=reserve, is_ordered=True), Memory())
+            removed += self.give_up(usage, decision, plan=plan)
+        return removed
+
+
+def _is_other(path: Path, tree: Path) -> bool:
+    """Whether a file belongs to another generation, such as one that a leader is sending."""
+    return not path.name.startswith(tree.name)

@@ -1,0 +1,152 @@
+"""Decides how many bytes of the history and the snapshots a volume gives up. Pure.
+
+This is the only decision that deletes an archive because of free space. Retention (history.retain,
+snapshot.keep.*) depends on the size of a volume, and never on what is free at one moment.
+
+`decide` checks these invariants of its result:
+
+    1. Nothing is deleted while the working reserve is whole, or beyond what makes it whole.
+    2. Nothing is deleted unless the server writes, waits to write, or was ordered to purge.
+    3. Nothing is deleted while another program may take the space, unless that was ordered.
+    4. The last day of history and manual snapshots go only after all other archives.
+
+Another program is suspected from the moment at which its files grow into the reserve. The suspicion
+ends when some space has stayed free for CALM_S, because a runaway program would have taken it. If
+no space is free at all, the only test is to free some, which happens after a pause. A pause also
+follows whenever freed space has gone to another program, and each such pause is twice as long.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+MIB: Final = 1 << 20
+WORKING_MIN: Final = 16 * MIB
+WRITE_FACTOR: Final = 8
+"""A server that writes needs WRITE_FACTOR times the bytes of its recent writes as working space,
+and at least WORKING_MIN."""
+RECENT_S: Final = 60.0
+"""The time in which a write loses 63% of its weight among the recent writes."""
+WITNESS: Final = MIB
+CALM_S: Final = 5.0
+NOISE_SHARE: Final = 16
+NOISE_MAX: Final = WORKING_MIN // 4
+"""The files of other programs count as grown beyond this part of the reserve, within WITNESS and
+NOISE_MAX. Smaller differences arise because the files and the volume are measured in turn."""
+PAUSE_S: Final = 600.0
+PAUSE_MAX_S: Final = 6 * 3600.0
+
+
+class Reading(NamedTuple):
+    """One measurement of a volume. All numbers are bytes, except the monotonic time `now`."""
+
+    now: float
+    free: int
+    reserve: int
+    working: int
+    """The space for work without deleting an archive: what is free, the log and the WALs."""
+    foreign: int
+    """The files of other programs."""
+    spare: int
+    """The history before its last day, and the automatic snapshots that may be removed."""
+    precious: int
+    """The last day of history, and the manual snapshots that may be removed."""
+    written: int = 0
+    """What the server has written since the previous reading."""
+    is_waiting: bool = False
+    """Whether a full disk keeps the server from writing."""
+    is_ordered: bool = False
+    """Whether an operator has run `zkd purge`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Memory:
+    """What earlier readings of a volume have shown."""
+
+    at: float = -math.inf
+    """The time of the previous reading."""
+    recent: float = 0.0
+    """The bytes of the server's recent writes."""
+    foreign: int | None = None
+    """The size of other programs' files, from which their growth is measured."""
+    calm_since: float | None = None
+    """While another program is suspected: since when space has stayed free. Otherwise None."""
+    paused_until: float = -math.inf
+    """Until then, nothing is deleted if no space is free, or if `is_robbed`."""
+    is_robbed: bool = False
+    pause_s: float = PAUSE_S
+    """The length of the next pause."""
+    freed: int = 0
+    taken: int = 0
+    """What was deleted since the last pause, and what other programs have taken since the first of
+    those deletions."""
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether the archives are not available to the tree and the log."""
+        return self.is_robbed or self.calm_since is not None
+
+
+class Decision(NamedTuple):
+    """The bytes to delete, and the memory for the next reading."""
+
+    spare: int
+    precious: int
+    memory: Memory
+
+
+def decide(reading: Reading, memory: Memory) -> Decision:
+    """Decide on one reading of a volume."""
+    memory = _observed(reading, memory)
+    target = 0
+    if reading.is_ordered:
+        target = reading.reserve
+    elif (reading.written or reading.is_waiting) and not memory.is_holding:
+        target = min(reading.reserve, max(WORKING_MIN, int(WRITE_FACTOR * memory.recent)))
+    wanted = max(0, target - reading.working)
+    spare = min(wanted, reading.spare)
+    precious = min(wanted - spare, reading.precious)
+
+    assert spare + precious <= max(0, reading.reserve - reading.working)
+    assert not spare + precious or reading.is_ordered or reading.written or reading.is_waiting
+    assert not spare + precious or reading.is_ordered or not memory.is_holding
+    assert not precious or spare == reading.spare
+    return Decision(spare, precious, replace(memory, freed=memory.freed + spare + precious))
+
+
+def _observed(reading: Reading, memory: Memory) -> Memory:
+    """Return the memory with what a reading shows of other programs and of the server's writes."""
+    now, foreign = reading.now, reading.foreign
+    recent = memory.recent * math.exp((memory.at - now) / RECENT_S) + reading.written
+    if reading.working >= reading.reserve:
+        return Memory(now, recent, foreign)
+    is_starved = reading.free < WITNESS
+    if memory.foreign is None:  # nothing is known about who has filled the volume
+        return Memory(now, recent, foreign, now if is_starved else None, now + PAUSE_S)
+    noise = min(NOISE_MAX, max(WITNESS, reading.reserve // NOISE_SHARE))
+    growth = foreign - memory.foreign
+    if growth < -noise:  # another program has returned space
+        return Memory(now, recent, foreign)
+    memory = replace(memory, at=now, recent=recent)
+    if growth > noise:
+        return _after_growth(memory, now, foreign, growth)
+    is_over = now >= memory.paused_until
+    if memory.is_robbed or (is_starved and memory.calm_since is not None):
+        return replace(
+            memory, is_robbed=memory.is_robbed and not is_over, calm_since=None if is_over else now
+        )
+    is_calm = memory.calm_since is None or now - memory.calm_since >= CALM_S
+    return replace(memory, calm_since=None) if is_calm else memory
+
+
+def _after_growth(memory: Memory, now: float, foreign: int, growth: int) -> Memory:
+    taken = memory.taken + growth if memory.freed else 0
+    memory = replace(memory, foreign=foreign, calm_since=now, taken=taken)
+    if memory.freed and 2 * taken >= memory.freed:
+        until, pause_s = now + memory.pause_s, min(PAUSE_MAX_S, 2 * memory.pause_s)
+        return replace(
+            memory, is_robbed=True, paused_until=until, pause_s=pause_s, freed=0, taken=0
+        )
+    return replace(memory, paused_until=max(memory.paused_until, now + PAUSE_S))
