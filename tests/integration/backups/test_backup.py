@@ -26,11 +26,11 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
+from zkd.ops.archive.merging import covered
 from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_segment, timelines
-from zkd.ops.backup.retention import covered
 from zkd.ops.backup.status import BACKUP, VERIFY, configured_name
 from zkd.ops.backup.status import read as read_status
 from zkd.storage.files import HISTORY_NAME, find_log

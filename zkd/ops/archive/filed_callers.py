@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import threading
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
@@ -11,24 +13,54 @@ from zkd.base.errors import BAD_JSON
 from zkd.ops.archive.callers import Caller, Callers, certain_callers
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.packing import Damaged, unpacked
-from zkd.ops.archive.store import Missing, Store
+from zkd.ops.archive.store import FolderStore, Missing, Store
 from zkd.ops.archive.timeline import Timeline, put_segment
 
 PIECE_BYTES: Final = 16 << 10
 """The first line of a segment is read in pieces of this size."""
+SETTLED_S: Final = 1.0
+"""After this time, a further change of a directory gets another modification time."""
 
 
-def segment_files(store: Store, ranges: Iterable[tuple[int, int]]) -> list[SegmentFile]:
+class _Listing:
+    """The segments of the directory that was listed last. Members ask for callers every second,
+    but a history changes seldom. Any thread may use this class."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._state: tuple[str, int, int] | None = None
+        """The directory's path, inode and modification time."""
+        self._seen_at = self._listed_at = 0.0
+        """The monotonic times at which that state was first seen, and last listed."""
+        self._files: list[SegmentFile] = []
+
+    def files(self, store: FolderStore) -> list[SegmentFile]:
+        with self._lock:
+            now, state = time.monotonic(), None
+            with suppress(OSError):
+                status = store.path.stat()
+                state = store.where, status.st_ino, status.st_mtime_ns
+            if state is None or state != self._state:
+                self._state, self._seen_at = state, now
+            if self._listed_at < self._seen_at + SETTLED_S:
+                parsed = (parse(name) for name in store.names())
+                files = [file for file in parsed if isinstance(file, SegmentFile)]
+                self._files, self._listed_at = sorted(files, key=lambda file: file.after), now
+            return self._files
+
+
+_LISTING: Final = _Listing()
+
+
+def segment_files(store: FolderStore, ranges: Iterable[tuple[int, int]]) -> list[SegmentFile]:
     """The segments of all timelines that overlap one of the ranges of zxids, by their beginnings. A
     range is given as `after` and `upto`. Raises OperatorError."""
     wanted = list(ranges)
-    files = [
+    return [
         file
-        for name in (store.names() if wanted else ())
-        if isinstance(file := parse(name), SegmentFile)
-        and any(file.after < upto and after < file.last for after, upto in wanted)
+        for file in (_LISTING.files(store) if wanted else ())
+        if any(file.after < upto and after < file.last for after, upto in wanted)
     ]
-    return sorted(files, key=lambda file: file.after)
 
 
 def callers_in(store: Store, file: SegmentFile) -> list[Caller]:

@@ -170,8 +170,12 @@ class Timeline:
                     segment = Segment.skipped(file)
                 elif file.last > after:
                     segment = self.read(file).part(after, upto)
-            except Missing:  # it was old, and has been removed since it was listed
-                continue
+            except Missing:  # since it was listed, it has expired or was joined with others
+                self.list_again(self.store.names())
+                if file in self.files:
+                    continue
+                yield from Timeline.segments(self, after, upto, keys)
+                return
             if segment is not None:
                 after = segment.last
                 yield segment

@@ -12,11 +12,12 @@ from typing import BinaryIO, Final
 from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, MINUTE
 from zkd.ops.archive.manifest import Manifest, ServerOrigin
+from zkd.ops.archive.merging import covered
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Timeline, put_manifest
 from zkd.ops.backup.destination import Destination
-from zkd.ops.backup.retention import Rule, covered, expired
+from zkd.ops.backup.retention import Rule, expired
 
 MERGED_STAY_MS: Final = 5 * MINUTE
 """The time for which merged segments are kept, for a restore that has already listed them."""

@@ -1,13 +1,16 @@
-"""Backup retention: pure functions that select the files to remove by their names."""
+"""Backup retention: selects the files to remove by their names."""
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
+from zkd.ops.archive.retention import plausible_times
+from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.timeline import Timeline
 from zkd.storage.snapshots import retention
 
@@ -25,10 +28,9 @@ class Rule:
 
 def base_of(timeline: Timeline, horizon_ms: float) -> SnapshotFile | None:
     """The snapshot that restores the moment `horizon_ms`: the last one that is not younger."""
-    return next(
-        (snapshot for snapshot in reversed(timeline.snapshots) if snapshot.time_ms <= horizon_ms),
-        None,
-    )
+    times = plausible_times([snapshot.time_ms for snapshot in timeline.snapshots], now_ms())
+    count = bisect_right(times, horizon_ms)
+    return timeline.snapshots[count - 1] if count else None
 
 
 def expired(
@@ -63,15 +65,3 @@ def _periodic(snapshots: Sequence[SnapshotFile], rule: Rule) -> set[SnapshotFile
     ]
     counts = retention.RetentionRule(1, rule.hourly, rule.daily, rule.weekly, 0, math.inf)
     return set(ordered) - {ordered[kept.zxid] for kept in retention.superfluous(candidates, counts)}
-
-
-def covered(files: Iterable[SegmentFile], before_ms: float = math.inf) -> list[SegmentFile]:
-    """The segments of one timeline that lie within a larger one which ends before `before_ms`."""
-    redundant = []
-    reach = -1
-    for file in sorted(files, key=lambda file: (file.after, -file.last)):
-        if file.last <= reach:
-            redundant.append(file)
-        elif file.last_ms < before_ms:
-            reach = file.last
-    return redundant

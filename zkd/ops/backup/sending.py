@@ -25,6 +25,7 @@ from zkd.ops.archive.names import ManifestFile, SnapshotFile
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.replay import write_tree_at
+from zkd.ops.archive.retention import is_outdated
 from zkd.ops.archive.segment import Segment, now_ms
 from zkd.ops.archive.server import CACHE_BYTES, BackupSource, ServerTimeline, SnapshotUnavailable
 from zkd.ops.archive.timeline import Timeline, put_segment, shortfall_ms, timelines
@@ -425,7 +426,8 @@ class Sender:
             if file.last > reached:
                 replayed += count_between(reached, file.last)
                 reached = file.last
-        is_old = now_ms() - newest.time_ms >= config.backup_snapshot_interval
+        written_ms = stored.files[-1].last_ms if stored.files else 0
+        is_old = is_outdated(newest, written_ms, config.backup_snapshot_interval, now_ms())
         if not replayed or not (is_old or replayed >= config.backup_snapshot_transactions):
             return False
         with self._tree() as tree:

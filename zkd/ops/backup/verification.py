@@ -14,6 +14,7 @@ from zkd.base.errors import OperatorError, system_code
 from zkd.base.jute import txn
 from zkd.config.derived import storage_settings
 from zkd.ops.archive.lineage import last_of
+from zkd.ops.archive.merging import covered
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile
 from zkd.ops.archive.packing import Damaged, unpacked
 from zkd.ops.archive.replay import write_tree_at
@@ -22,7 +23,6 @@ from zkd.ops.archive.server import BackupSource
 from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup import status
 from zkd.ops.backup.job import BackupJob
-from zkd.ops.backup.retention import covered
 from zkd.storage.repair.check import Progress
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.restore import restore

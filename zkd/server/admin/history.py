@@ -23,11 +23,12 @@ from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.archive import filed_callers, recording
 from zkd.ops.archive.callers import Callers
+from zkd.ops.archive.merging import HistoryMerger
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.omitted_files import store_paths
 from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.retention import PERIODS, HistoryLimits
-from zkd.ops.archive.segment import SEGMENT_BYTES, time_of
+from zkd.ops.archive.segment import SEGMENT_BYTES, now_ms, time_of
 from zkd.ops.archive.server import ServerTimeline, SnapshotUnavailable
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import first_restorable, shortfall_ms, timelines
@@ -51,6 +52,9 @@ UPKEEP_S: Final = 60.0
 UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
 written."""
+MERGE_S: Final = 5.0
+MERGE_PAUSE_S: Final = 1.0
+"""One upkeep joins files for at most MERGE_S. After such work, the next one follows soon."""
 TASK: Final = "Recording the history"
 RETRY_S: Final = 5.0
 SNAPSHOT_PAUSE: Final = 50
@@ -84,6 +88,7 @@ class Recorder:
         self._errors = metrics.counter("zkd_history_errors_total")
         self._store = FolderStore(config.data_dir / HISTORY_NAME)
         self.callers = CallerJournal(self._store, config.memory_budget)
+        self._merger = HistoryMerger(self._store)
         self.shared_log = SharedLog(config.data_log_dir)
         self.collect: Callable[[int], None] = lambda _: None
         """Fetches the other members' callers up to a zxid, so that the next segment has them."""
@@ -264,8 +269,8 @@ class Recorder:
         self.callers.forget(self._recorded)
 
     def _upkeep(self, timeline: ServerTimeline) -> None:
-        """Take a snapshot if one is due, enforce the limits, and renew the metrics. The time for
-        this grows with the number of files."""
+        """Take a snapshot if one is due, join small files, enforce the limits, and renew the
+        metrics."""
         limits = recording.limits_of(self._config)
         self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
         self._allowance = limits.room // UPKEEP_SHARE
@@ -281,9 +286,21 @@ class Recorder:
             with suppress(OperatorError, OSError):  # on a full disk `trim` makes room
                 recording.begin(timeline, origin_of(self._config), first)
         with self._files:
-            recording.trim(self._store, timeline.name, limits)
+            if not self._merge(limits):  # joined files count twice until their parts are removed
+                recording.trim(self._store, timeline.name, limits)
         self._measure(timeline)
         self._measure_shortfall(timeline, limits)
+
+    def _merge(self, limits: HistoryLimits) -> bool:
+        """Join small files, and return whether there was work. A full disk only postpones it."""
+        began, has_worked = time.monotonic(), False
+        with suppress(OperatorError):
+            for _ in self._merger.steps(limits, now_ms()):
+                has_worked = True
+                self._upkeep_at = min(self._upkeep_at, began + MERGE_PAUSE_S)
+                if self._ending.is_set() or time.monotonic() > began + MERGE_S:
+                    break
+        return has_worked
 
     def _take_snapshot(self, timeline: ServerTimeline, limits: HistoryLimits) -> bool:
         """Take a snapshot at once if there is none, otherwise in this member's slot when due.

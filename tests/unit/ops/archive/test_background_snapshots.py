@@ -8,10 +8,10 @@ import pytest
 
 from tests.harness.waiting import until
 from tests.unit.ops.archive.machines import EMPTY, Clock, Machine, history_of, named
+from zkd.ops.archive.merging import covered
 from zkd.ops.backup import sending
 from zkd.ops.backup.destination import destination_of
 from zkd.ops.backup.merging import FAN_IN
-from zkd.ops.backup.retention import covered
 
 
 def test_slow_snapshots_in_a_row_leave_time_for_removals(

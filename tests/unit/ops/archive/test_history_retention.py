@@ -98,3 +98,24 @@ def test_history_retain_is_a_time_a_size_or_both(text: str, value: Retention) ->
 def test_other_values_of_history_retain_are_refused(text: str) -> None:
     with pytest.raises(OperatorError, match=r"history\.retain"):
         load(None, {"history.retain": text})
+
+
+YEAR = 365 * DAY
+
+
+@pytest.mark.parametrize("error", [YEAR, -YEAR])
+def test_files_that_a_wrong_clock_has_dated_expire_with_their_neighbors(error: int) -> None:
+    wrong = SnapshotFile(NOW, 6, 6 * DAY + error)
+    files = [snapshot(1), *days(1, 6), wrong, *days(6, 20)]
+    assert gone(files[:10], 9) == []
+    assert gone(files, 20) == named(*files[:6])
+
+
+def test_a_clock_that_is_far_behind_expires_nothing() -> None:
+    assert gone([snapshot(1), *days(1, 3), snapshot(3), *days(3, 5)], -365) == []
+
+
+def test_a_snapshot_from_the_future_is_replaced_unless_the_leader_is_as_far_ahead() -> None:
+    ahead, (today,) = SnapshotFile(NOW, 0, YEAR), days(0, 1)
+    assert snapshot_is_due(ahead, [today], {}, 10, WEEK, DAY)
+    assert not snapshot_is_due(ahead, [SegmentFile(NOW, 0, 1, YEAR, YEAR)], {}, 10, WEEK, DAY)

@@ -10,6 +10,7 @@ import pytest
 
 from zkd.config.kinds import DAY, HOUR
 from zkd.ops.archive.manifest import Manifest, ServerOrigin
+from zkd.ops.archive.merging import covered
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment
 from zkd.ops.archive.store import FolderStore
@@ -17,7 +18,7 @@ from zkd.ops.archive.timeline import Timeline, put_manifest, timelines
 from zkd.ops.backup.catalog import Catalog, purge
 from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.merging import FAN_IN, Merger
-from zkd.ops.backup.retention import Rule, covered, expired
+from zkd.ops.backup.retention import Rule, expired
 from zkd.ops.backup.state import BackupState
 
 A, B, C = "aaaaaaaa", "bbbbbbbb", "cccccccc"
