@@ -37,6 +37,7 @@ OPEN: Final = 0
 CACHE_KB: Final = 2048
 READER_KB: Final = 48
 """The cache of each reader, and the size of the events that it reads at a time."""
+CACHED_ACLS: Final = 256
 BUSY_MS: Final = 5000
 WEIGHT: Final = 100
 """The size of an event in bytes, excluding its path and data."""
@@ -47,6 +48,9 @@ for such a kind."""
 PUT: Final = "INSERT OR REPLACE INTO event VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 DELETIONS: Final = (
     "CREATE INDEX IF NOT EXISTS deletion ON event(path, zxid, n) WHERE kind = 'delete'"
+)
+DROP_UNUSED_ACLS: Final = (
+    "DELETE FROM acl WHERE id NOT IN (SELECT acl FROM event UNION SELECT acl FROM node)"
 )
 BELOW: Final = """
 SELECT e.zxid, e.n, e.time, e.session, e.kind, e.path, e.data, e.version, e.owner, a.list, b.list
@@ -100,6 +104,9 @@ class Store:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._db = self._open()
         self._acls: dict[bytes, int] = {}
+        """The IDs of some recent ACLs."""
+        self._acl_bytes = retain
+        """The bytes of the ACLs that were added since the unused ones were last removed."""
         found: dict[str, int] = dict(self._db.execute("SELECT key, value FROM meta"))
         self.zxid = found.get("zxid", -1)
         """The last stored zxid, or -1 before the store is initialized."""
@@ -172,6 +179,9 @@ class Store:
         known = self._acls.get(acl)
         if known is None:
             self._db.execute("INSERT OR IGNORE INTO acl(list) VALUES(?)", (acl,))
+            self._acl_bytes += (len(acl) + WEIGHT) * self._db.changes()
+            if len(self._acls) >= CACHED_ACLS:
+                self._acls.clear()
             row: Any = self._db.execute("SELECT id FROM acl WHERE list = ?", (acl,)).fetchone()
             known = self._acls[acl] = int(row[0])
         return known
@@ -266,6 +276,10 @@ class Store:
             self._size -= WEIGHT + size
             oldest = zxid
         self._db.execute("DELETE FROM event WHERE zxid <= ?", (oldest,))
+        if self._acl_bytes >= self._retain - keep:
+            self._db.execute(DROP_UNUSED_ACLS)
+            self._acls.clear()
+            self._acl_bytes = 0
         return oldest
 
     def close(self) -> None:

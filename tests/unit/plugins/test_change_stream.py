@@ -121,6 +121,21 @@ def test_the_oldest_go_and_it_is_said(path: Path) -> None:
     again.close()
 
 
+def test_acls_go_with_their_last_events(path: Path) -> None:
+    with closing(Store(path, 10_000)) as store:
+        store.begin(0, [])
+        store.add([commit(1, Change("create", "/stays", acl=b"of a znode that stays"))])
+        for zxid in range(2, 2000):
+            job = Change("create", "/job", acl=b"%d" % zxid), Change("delete", "/job")
+            store.add([commit(zxid, *job)])
+        store.add([commit(2000, Change("set_data", "/stays"))])
+    with closing(apsw.Connection(str(path))) as db:
+        assert db.execute("SELECT count(*) FROM acl").get < 100
+    with closing(Reading(path, "/")) as reading:
+        *_, job, last = reading.read(1990, ALL)[2]
+    assert (job.then, last.then) == (b"1999", b"of a znode that stays")
+
+
 def test_what_is_no_store_is_made_anew(path: Path) -> None:
     path.write_bytes(b"nonsense" * 1000)
     store = Store(path, 1000)

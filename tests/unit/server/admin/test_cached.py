@@ -1,0 +1,17 @@
+"""A value that the console's viewers share is freed when nobody can use it any more."""
+
+from __future__ import annotations
+
+import weakref
+
+from tests.harness.waiting import until
+from zkd.server.admin.console import cached
+
+
+def test_a_result_is_dropped_when_it_is_too_old_for_every_caller(monkeypatch):
+    monkeypatch.setattr(cached, "KEPT_S", 0.01)
+    short, long = cached.Cached(set), cached.Cached(set)
+    kept = long.get(3600)
+    dropped = weakref.ref(short.get(0))
+    until(lambda: dropped() is None)
+    assert long.get(3600) is kept
