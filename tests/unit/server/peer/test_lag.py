@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from tests.faults.zab.hand import Hand
 from zkd.server.peer.member.connector import FIRST_S, RetryDelay
 from zkd.server.peer.member.lag import Behind, LagMonitor, behind
@@ -69,6 +71,16 @@ def test_a_leader_that_cannot_take_this_server_is_asked_less_often() -> None:
     retry_delay.kept()
     retry_delay.connected(3)
     assert retry_delay.pause_s(3) == FIRST_S
+
+
+def test_a_leader_whose_snapshot_does_not_fit_is_asked_less_and_less_often() -> None:
+    retry_delay, pauses = RetryDelay(longest_s=0.5), []
+    for _ in range(7):
+        retry_delay.connected(3)
+        retry_delay.lacked_room()
+        pauses.append(math.ceil(retry_delay.pause_s(3) / 5) * 5)
+    assert pauses == [5, 10, 20, 40, 80, 120, 120]
+    assert retry_delay.pause_s(2) == 0, "another leader may need to send no snapshot"
 
 
 def test_a_follower_that_has_acknowledged_nothing_of_the_epoch_lags_by_its_proposals() -> None:

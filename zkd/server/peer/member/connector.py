@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from zkd.config.derived import is_observer, reachable
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 
 FIRST_S: Final = 0.05
 """The pause before the first reconnection to a leader that has rejected this server."""
+NO_ROOM_S: Final = 5.0
+NO_ROOM_MAX_S: Final = 120.0
+"""The first and the longest pause after a leader's snapshot has not fitted on the disk."""
 
 
 class LeaderConnector:
@@ -176,6 +180,7 @@ class RetryDelay:
         self._refused_by: int | None = None
         self._leader: int | None = None
         self._times = 0
+        self._no_room_s = self._no_room_until = 0.0
 
     def connected(self, leader: int) -> None:
         """Note a connection to `leader`. It counts as rejected until `kept` reports success."""
@@ -186,14 +191,22 @@ class RetryDelay:
         """Note that this leader will reject this server until an operator intervenes."""
         self._refused_by = leader
 
+    def lacked_room(self) -> None:
+        """Note that the leader's snapshot has not fitted. The leader would send all of it again, so
+        the next attempt waits, even if an election comes in between."""
+        self._no_room_s = min(max(NO_ROOM_S, 2 * self._no_room_s), NO_ROOM_MAX_S)
+        self._no_room_until = monotonic() + self._no_room_s
+
     def kept(self) -> None:
         """Reset the pause, because the leader has accepted this server."""
         self._times = 0
         self._refused_by = None
+        self._no_room_s = self._no_room_until = 0.0
 
     def pause_s(self, leader: int) -> float:
         """Return the pause before connecting to a leader, which doubles with each rejection."""
         if leader != self._leader or not self._times:
             return 0.0
         longest_s = self._refused_s if leader == self._refused_by else self._longest_s
-        return min(float(FIRST_S * (1 << min(self._times - 1, 16))), longest_s)
+        pause_s = min(float(FIRST_S * (1 << min(self._times - 1, 16))), longest_s)
+        return max(pause_s, self._no_room_until - monotonic())

@@ -163,7 +163,16 @@ class Network:
         wait_s = min(FLUSH_WITHIN_S, config.init_limit * config.tick_time / 1000 / 8)
         refresh_tree = partial(refresh_tree_file, config, wait_s)
         self.transfers = SyncTransfers(
-            snapshots, driver, links, remote, holds, tasks, metrics, send_failed, refresh_tree
+            snapshots,
+            driver,
+            links,
+            remote,
+            holds,
+            tasks,
+            metrics,
+            send_failed,
+            refresh_tree,
+            self.connector.retry_delay.lacked_room,
         )
         check_ms = settings.reachability_ms(config)
         self._check = None if check_ms is None else ReachabilityCheck(loop, check_ms, self._all)

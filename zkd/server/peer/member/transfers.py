@@ -68,9 +68,12 @@ class SyncTransfers:
         metrics: MemberMetrics,
         send_failed: Callable[[Exception], None],
         refresh_tree: Callable[[], None],
+        lacked_room: Callable[[], None],
     ) -> None:
         """Start without transfers. `send_failed` gets each error in synchronizing a learner.
-        `refresh_tree` blocks until the tree file is recent."""
+        `refresh_tree` blocks until the tree file is recent. `lacked_room` is called when a snapshot
+        does not fit on this server's disk."""
+        self._lacked_room = lacked_room
         self._refresh_tree = refresh_tree
         self._settings = settings
         self._driver = driver
@@ -217,6 +220,8 @@ class SyncTransfers:
             outcome = i.SnapshotFailed(str(e))
             if isinstance(e, OperatorError):
                 self.receipts.failed(e.what)
+                if e.code == "disk_full":
+                    self._lacked_room()
             else:  # the connection has failed, which the end of the role reports
                 self.receipts.clear()
         else:
