@@ -24,7 +24,7 @@ from zkd.ops.local.authors import with_authors
 from zkd.ops.local.processes import folder_of_server
 from zkd.ops.restore import aftermath, finding, live, reverting, undoing
 from zkd.ops.restore.actions import Action, WriteRange
-from zkd.ops.restore.finding import Found, Proposal
+from zkd.ops.restore.finding import FoundActions, Proposal
 from zkd.ops.restore.live import Plan, Preview, Request
 from zkd.ops.restore.remains import EPHEMERAL, NEWER
 from zkd.ops.restore.reversal import Merge, PartOfMulti
@@ -60,7 +60,7 @@ class ActionUndo:
     as_json: bool
     conflicts: str | None = None
     older: Collection[str] = ()
-    _offered: Found | None = None
+    _offered: FoundActions | None = None
     _decided: set[str] = field(default_factory=set)
     """The conflicts for which the user has just chosen the older state."""
 

@@ -22,7 +22,7 @@ from zkd.ops.client.text import data_object
 from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.reasons import reason_fields
 from zkd.ops.restore.actions import Action
-from zkd.ops.restore.finding import Found
+from zkd.ops.restore.finding import FoundActions
 from zkd.ops.restore.merging import State
 from zkd.ops.restore.reversal import Merge
 from zkd.ops.restore.reverting import TakesOlder
@@ -67,7 +67,7 @@ def print_values(now: bytes | None, wanted: bytes | None, *, whole: bool) -> Non
         print("    ... (--plan shows all)")
 
 
-def print_actions(path: str, found: Found) -> None:
+def print_actions(path: str, found: FoundActions) -> None:
     """Print the numbered list from which the user picks an action."""
     terminal.say(f"recent actions at and below {path}, the newest first:")
     for number, action in enumerate(found.actions, 1):

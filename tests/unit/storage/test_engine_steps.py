@@ -26,6 +26,7 @@ from zkd.storage import database, formats
 from zkd.storage.engine import Engine
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import END_SESSIONS_NAME, DirectoryLock, tree_path
+from zkd.storage.space.survey import ArchiveSizes
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import read_meta
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -45,13 +46,10 @@ class Stepped:
         self.faults, self.engine, self.model = faults, None, Model()
         self.now, self.free, self.measurements = 0.5, 1 << 40, 0
 
-    def size(self):
+    def sizes(self):
         """The engine takes this object for its history, and asks at each measurement."""
         self.measurements += 1
-        return 0
-
-    def draft_bytes(self):
-        return 0
+        return ArchiveSizes()
 
     def statvfs(self, path):
         blocks = max(self.free, 12 * MIB), self.free, self.free

@@ -12,8 +12,8 @@ from zkd.storage.space.giving_up import (
     MIB,
     PAUSE_S,
     WORKING_MIN,
-    Memory,
-    Reading,
+    VolumeMemory,
+    VolumeReading,
     decide,
 )
 
@@ -34,7 +34,7 @@ class Volume:
     now: float = 0.0
     written: int = 0
     waited_s: float = 0.0
-    memory: Memory = field(default_factory=Memory)
+    memory: VolumeMemory = field(default_factory=VolumeMemory)
 
     def __post_init__(self) -> None:
         self.run(STEP_S)
@@ -61,7 +61,7 @@ class Volume:
             self.free, self.written = self.free - size, self.written + size
             self.waited_s += STEP_S * is_waiting
             sizes = self.free, RESERVE, self.free, self.foreign, self.spare, self.precious
-            reading = Reading(self.now, *sizes, size, is_waiting, order)
+            reading = VolumeReading(self.now, *sizes, size, is_waiting, order)
             spare, precious, self.memory = decide(reading, self.memory)
             self.spare, self.precious = self.spare - spare, self.precious - precious
             self.free += spare + precious

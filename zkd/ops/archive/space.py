@@ -36,6 +36,7 @@ _HISTORY: Final = re.compile(r"[0-9a-f]{8}-(tree|txns)-[-0-9a-f]+\.zst")
 _DRAFT: Final = re.compile(r"\.tree\.\d+\.part|snapshot\..*-\d+\.tmp")
 PRECIOUS_MS: Final = 24 * 3600 * 1000
 """The history that restores the moments of this last period is given up last."""
+_TREE: Final = re.compile(r"tree-\d+\.db")
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.zkd|)(\.gz|\.snappy)?")
 
 
@@ -152,6 +153,7 @@ def archives_of(config: Config) -> dict[str, Archive]:
 
 def survey_of(config: Config) -> VolumeSurvey:
     """Measure the volumes of a running or stopped server, from any process. Raises OSError."""
-    tree = max(config.data_dir.glob(TREES), key=file_bytes, default=tree_path(config.data_dir, 1))
+    trees = (path for path in config.data_dir.glob(TREES) if _TREE.fullmatch(path.name))
+    tree = max(trees, key=file_bytes, default=tree_path(config.data_dir, 1))
     values = sum(map(file_bytes, value_files(config.data_log_dir)))
     return VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config))

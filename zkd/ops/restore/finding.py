@@ -50,7 +50,7 @@ Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class FoundActions:
     """Actions, the newest first. `since_ms` is the time at which the search has ended; None if it
     has reached the first transaction of the server. `unlisted` counts the actions that were found
     and left out."""
@@ -109,7 +109,7 @@ def named(
     return action
 
 
-def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> Found:
+def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> FoundActions:
     """Return the actions to offer: those of the proposal, the latest ones, and the largest ones.
     No session fills the list, so that a busy application does not hide the mistake."""
     found = _search(timeline, path, CHANGES_GLANCED_AT if proposal.action else CHANGES_SEARCHED)
@@ -124,7 +124,7 @@ def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> Found:
     by_name = {one.name: one for one in (*latest[:LATEST], *notable[:LARGEST], *own)}
     actions = sorted(by_name.values(), key=lambda action: (-action.newest.zxid, action.first))
     unlisted = sum(action.name not in by_name for action in found.actions)
-    return Found(actions, found.since_ms, unlisted)
+    return FoundActions(actions, found.since_ms, unlisted)
 
 
 def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
@@ -176,7 +176,7 @@ def whole(timeline: ServerTimeline, path: str, part: Action) -> Action:
     )
 
 
-def likeliest(proposal: Proposal, offered: Found) -> Action | None:
+def likeliest(proposal: Proposal, offered: FoundActions) -> Action | None:
     """The action that an example should name: a related one, or else the largest one by a client
     that did nothing else there."""
     commands = (one for one in offered.actions if one.is_isolated and _is_notable(one))
@@ -277,7 +277,7 @@ def _is_routine(action: Action) -> bool:
     return all(run.is_routine for run in action.runs) or not action.newest.session
 
 
-def _is_reached(found: Found, change: HistoryEntry) -> bool:
+def _is_reached(found: FoundActions, change: HistoryEntry) -> bool:
     return found.since_ms is None or found.since_ms < change.time_ms
 
 
@@ -302,7 +302,7 @@ def _own_changes(
     return last, creation, None
 
 
-def _before(timeline: ServerTimeline, deletion: HistoryEntry) -> Found:
+def _before(timeline: ServerTimeline, deletion: HistoryEntry) -> FoundActions:
     """The action that ends with the deletion of a znode, and the actions shortly before it."""
     return _search(timeline, deletion.path, CHANGES_SEARCHED, deletion.zxid, deletion)
 
@@ -315,7 +315,7 @@ def _search(
     past: HistoryEntry | None = None,
     *,
     far: bool = False,
-) -> Found:
+) -> FoundActions:
     """Search backward from the zxid `upto` through `most` changes. With `past`, the search ends
     earlier, where nothing can belong to the action of that change, or with `far` REPEAT_MS before
     the change."""
@@ -350,7 +350,7 @@ def _search(
         page.end_at_gap()
     page.runs = [run for run in page.runs if run.released < run.count]
     actions = [action for action in actions_of(page) if action.counts]
-    return Found(actions, since_ms if lowest or page.following() else None)
+    return FoundActions(actions, since_ms if lowest or page.following() else None)
 
 
 def _is_held(run: Run, page: RunPage) -> bool:

@@ -78,7 +78,7 @@ class Event(NamedTuple):
         return node
 
 
-class Step(NamedTuple):
+class ActionStep(NamedTuple):
     """Writes of the action that no other client has interrupted. `zxid` is the first one's.
 
     Without `is_own`, the step is another client's or the server's deletion of a parent that the
@@ -100,7 +100,7 @@ class Trace:
     `counter` is the sequence counter that keeps new names apart from the restored children.
     """
 
-    steps: list[Step] = field(default_factory=list)
+    steps: list[ActionStep] = field(default_factory=list)
     known: list[tuple[int, NamedNode]] = field(default_factory=list)
     as_parent: State = None
     counter: int = 0
@@ -121,7 +121,7 @@ class Trace:
             elif event.is_own and has_own_state:
                 steps[-1] = steps[-1]._replace(after=after)
             elif (has_own_state := event.is_own) or (is_parent and after is None):
-                steps.append(Step(node, after, zxid, event.is_own))
+                steps.append(ActionStep(node, after, zxid, event.is_own))
                 del steps[1 : 1 - STEPS_MAX]
             node, is_parent = after, is_parent and after is not None
         met = [(step.zxid - 1, step.before) for step in steps if step.before is not None]
@@ -131,14 +131,14 @@ class Trace:
         trace.known = sorted(trace.known + met, key=lambda pair: pair[0])
         return trace
 
-    def steps_until(self, now: State, *, has_children: bool) -> list[Step]:
+    def steps_until(self, now: State, *, has_children: bool) -> list[ActionStep]:
         """The steps to take back from the present state. `has_children`: a descendant that the
         action has deleted is to exist."""
         if not has_children:
             return [step for step in self.steps if step.is_own]
         if self.as_parent is None or (now and is_same_znode(now, self.as_parent)):
             return self.steps
-        return [*self.steps, Step(self.as_parent, None, 0, is_own=False)]
+        return [*self.steps, ActionStep(self.as_parent, None, 0, is_own=False)]
 
     def raise_counter(self, counter: int) -> None:
         if is_ahead(counter, self.counter):
@@ -156,7 +156,9 @@ class Merged(NamedTuple):
         return not is_same_content(self.newer, self.older)
 
 
-def merge(steps: Sequence[Step], now: State, settings: TreeSettings, *, is_parent: bool) -> Merged:
+def merge(
+    steps: Sequence[ActionStep], now: State, settings: TreeSettings, *, is_parent: bool
+) -> Merged:
     """Take back the steps of a znode whose present state is `now`. An ephemeral znode counts as
     missing, because only its client can write it. `is_parent`: the znode has or had children."""
     newer = older = lasting(now, settings)
@@ -192,7 +194,7 @@ def with_children(node: NamedNode, counter: int, children: int) -> NamedNode:
     return node._replace(stat=_with_number(stat, stats.NUM_CHILDREN, children))
 
 
-def ephemeral_victims(steps: Sequence[Step], settings: TreeSettings) -> list[NamedNode]:
+def ephemeral_victims(steps: Sequence[ActionStep], settings: TreeSettings) -> list[NamedNode]:
     """Return the ephemeral znodes that the steps have changed or deleted."""
     met = (step.before for step in steps if not is_same_content(step.before, step.after))
     return [node for node in met if node is not None and lasting(node, settings) is None]

@@ -27,7 +27,7 @@ from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
-from zkd.ops.restore.merging import BELOW, CHILD_CREATED, Event, Merged, State, Step, Trace
+from zkd.ops.restore.merging import BELOW, CHILD_CREATED, ActionStep, Event, Merged, State, Trace
 from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
 from zkd.ops.restore.runs import CREATE, DELETE
 from zkd.plugins.trees import CurrentTree
@@ -318,7 +318,7 @@ class _Merger:
         return self._last_parent[1]
 
     def _note_victims(
-        self, path: str, steps: list[Step], found: State, own_sessions: Container[int]
+        self, path: str, steps: list[ActionStep], found: State, own_sessions: Container[int]
     ) -> bool:
         """Record the ephemerals of other open sessions that the action has deleted or changed.
         Return whether one is lost."""

@@ -39,7 +39,7 @@ PAUSE_S: Final = 600.0
 PAUSE_MAX_S: Final = 6 * 3600.0
 
 
-class Reading(NamedTuple):
+class VolumeReading(NamedTuple):
     """One measurement of a volume. All numbers are bytes, except the monotonic time `now`."""
 
     now: float
@@ -62,7 +62,7 @@ class Reading(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Memory:
+class VolumeMemory:
     """What earlier readings of a volume have shown."""
 
     at: float = -math.inf
@@ -89,15 +89,15 @@ class Memory:
         return self.is_robbed or self.calm_since is not None
 
 
-class Decision(NamedTuple):
+class Deletions(NamedTuple):
     """The bytes to delete, and the memory for the next reading."""
 
     spare: int
     precious: int
-    memory: Memory
+    memory: VolumeMemory
 
 
-def decide(reading: Reading, memory: Memory) -> Decision:
+def decide(reading: VolumeReading, memory: VolumeMemory) -> Deletions:
     """Decide on one reading of a volume."""
     memory = _observed(reading, memory)
     target = 0
@@ -113,22 +113,22 @@ def decide(reading: Reading, memory: Memory) -> Decision:
     assert not spare + precious or reading.is_ordered or reading.written or reading.is_waiting
     assert not spare + precious or reading.is_ordered or not memory.is_holding
     assert not precious or spare == reading.spare
-    return Decision(spare, precious, replace(memory, freed=memory.freed + spare + precious))
+    return Deletions(spare, precious, replace(memory, freed=memory.freed + spare + precious))
 
 
-def _observed(reading: Reading, memory: Memory) -> Memory:
+def _observed(reading: VolumeReading, memory: VolumeMemory) -> VolumeMemory:
     """Return the memory with what a reading shows of other programs and of the server's writes."""
     now, foreign = reading.now, reading.foreign
     recent = memory.recent * math.exp((memory.at - now) / RECENT_S) + reading.written
     if reading.working >= reading.reserve:
-        return Memory(now, recent, foreign)
+        return VolumeMemory(now, recent, foreign)
     is_starved = reading.free < WITNESS
     if memory.foreign is None:  # nothing is known about who has filled the volume
-        return Memory(now, recent, foreign, now if is_starved else None, now + PAUSE_S)
+        return VolumeMemory(now, recent, foreign, now if is_starved else None, now + PAUSE_S)
     noise = min(NOISE_MAX, max(WITNESS, reading.reserve // NOISE_SHARE))
     growth = foreign - memory.foreign
     if growth < -noise:  # another program has returned space
-        return Memory(now, recent, foreign)
+        return VolumeMemory(now, recent, foreign)
     memory = replace(memory, at=now, recent=recent)
     if growth > noise:
         return _after_growth(memory, now, foreign, growth)
@@ -141,7 +141,7 @@ def _observed(reading: Reading, memory: Memory) -> Memory:
     return replace(memory, calm_since=None) if is_calm else memory
 
 
-def _after_growth(memory: Memory, now: float, foreign: int, growth: int) -> Memory:
+def _after_growth(memory: VolumeMemory, now: float, foreign: int, growth: int) -> VolumeMemory:
     taken = memory.taken + growth if memory.freed else 0
     memory = replace(memory, foreign=foreign, calm_since=now, taken=taken)
     if memory.freed and 2 * taken >= memory.freed:

@@ -11,7 +11,7 @@ from typing import Final
 import apsw
 
 from zkd.storage.files import DiskReserve
-from zkd.storage.space.giving_up import Memory, decide
+from zkd.storage.space.giving_up import VolumeMemory, decide
 from zkd.storage.space.rule import MIB, divide
 from zkd.storage.space.survey import Archive, VolumeSurvey
 from zkd.storage.treefile.writer import TreeWriter
@@ -57,7 +57,7 @@ class Steward:
         self.measure_bytes = 0
         """The next measurement is due at this monotonic time, or after this many appended bytes."""
         self._free = self._tree_bytes = self._wal_bytes = self._appended_before = 0
-        self._memories: dict[int, tuple[Memory, int]] = {}
+        self._memories: dict[int, tuple[VolumeMemory, int]] = {}
         """By device: what giving_up.py remembers, and `VolumeUsage.other` at that time."""
 
     def measure(self, keeper: LogKeeper, tree: TreeWriter) -> None:
@@ -119,7 +119,7 @@ class Steward:
         appended, self._appended_before = self.appended - self._appended_before, self.appended
         withheld = 0
         for device, usage in survey.with_archives().items():
-            memory, other = self._memories.get(device, (Memory(), usage.other))
+            memory, other = self._memories.get(device, (VolumeMemory(), usage.other))
             reading = survey.reading(usage, now)._replace(
                 written=appended + max(0, usage.other - other),
                 is_waiting=self.is_waiting,

@@ -7,8 +7,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
-from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, TREES
-from zkd.storage.space.giving_up import Decision, Memory, Reading, decide
+from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, tree_path
+from zkd.storage.space.giving_up import Deletions, VolumeMemory, VolumeReading, decide
 from zkd.storage.space.rule import UNLIMITED, VolumeUsage, divide
 
 _ARCHIVES: Final = (HISTORY_NAME, SNAPSHOTS_NAME)
@@ -57,9 +57,6 @@ class VolumeSurvey:
         self._sizes = {name: sizes.get(name, ArchiveSizes()) for name in _ARCHIVES}
         self.drafts = self._sizes[HISTORY_NAME].drafts
         """The copy of the tree that the history is making, and would give up."""
-        received = sum(
-            file_bytes(path) for path in tree.parent.glob(f"{TREES}*") if _is_other(path, tree)
-        )
         self.tree, self.log = self._volume(tree.parent), self._volume(log.parent)
         self.tree.tree = file_bytes(tree)
         self.log.log = file_bytes(log) + values
@@ -70,7 +67,7 @@ class VolumeSurvey:
         self.snapshots = self._archive_volume(f"{tree.parent}/{SNAPSHOTS_NAME}")
         self.history.history = sum(self._sizes[HISTORY_NAME][:2])
         self.snapshots.snapshots = sum(self._sizes[SNAPSHOTS_NAME][:2])
-        self.tree.other += received
+        self.tree.other += file_bytes(_next_tree(tree))
         for name, own in self._sizes.items():
             self._volume_of(name).other += own.fixed + own.drafts
 
@@ -98,15 +95,17 @@ class VolumeSurvey:
         volumes = self._volumes.items()
         return {key: one for key, one in volumes if one is self.history or one is self.snapshots}
 
-    def reading(self, usage: VolumeUsage, now: float) -> Reading:
+    def reading(self, usage: VolumeUsage, now: float) -> VolumeReading:
         """Describe a volume for giving_up.py, without what the server writes."""
         own = [sizes for name, sizes in self._sizes.items() if self._volume_of(name) is usage]
         spare, precious = sum(one.spare for one in own), sum(one.precious for one in own)
         reserve = divide(usage).reserve
-        return Reading(now, usage.free, reserve, usage.working, usage.foreign, spare, precious)
+        return VolumeReading(
+            now, usage.free, reserve, usage.working, usage.foreign, spare, precious
+        )
 
     def give_up(
-        self, usage: VolumeUsage, decision: Decision, *, plan: bool = False
+        self, usage: VolumeUsage, decision: Deletions, *, plan: bool = False
     ) -> Counter[str]:
         """Carry out the decision for a volume, and return the bytes removed from each archive."""
         removed: Counter[str] = Counter()
@@ -124,11 +123,11 @@ class VolumeSurvey:
         for usage in self.with_archives().values():
             reading = self.reading(usage, 0.0)
             reserve = min(reading.reserve, reading.working + most)
-            decision = decide(reading._replace(reserve=reserve, is_ordered=True), Memory())
+            decision = decide(reading._replace(reserve=reserve, is_ordered=True), VolumeMemory())
             removed += self.give_up(usage, decision, plan=plan)
         return removed
 
 
-def _is_other(path: Path, tree: Path) -> bool:
-    """Whether a file belongs to another generation, such as one that a leader is sending."""
-    return not path.name.startswith(tree.name)
+def _next_tree(tree: Path) -> Path:
+    """The file of the following generation, into which a leader's snapshot is received."""
+    return tree_path(tree.parent, int(tree.stem.rpartition("-")[2]) + 1)
