@@ -213,8 +213,11 @@ def _of_deletion(timeline: ServerTimeline, last: HistoryEntry) -> Proposal:
 
 def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) -> Proposal:
     path = last.path
-    found = _search(timeline, path, CHANGES_SEARCHED, past=last)
-    if (run := found.including(last)) is None and _is_reached(found, last):
+    found = glance = _search(timeline, path, CHANGES_GLANCED_AT, past=last, far=True)
+    is_quiet = _is_reached(glance, last.time_ms - REPEAT_MS)
+    if not is_quiet:
+        found = _search(timeline, path, CHANGES_SEARCHED, past=last)
+    if (run := found.including(last)) is None and _is_reached(found, last.time_ms):
         raise ephemeral_error(path)
     action = named(timeline, path, [WriteRange(last.zxid, last.zxid)])
     wider = [run] if run and not set(action.paths()).issuperset(run.paths()) else []
@@ -233,7 +236,7 @@ def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) ->
         for other in later
         if _is_notable(other) or (other.is_isolated and DELETE in other.counts)
     ]
-    earlier, is_application = _commands_before(timeline, last)
+    earlier, is_application = _commands_before(timeline, last, glance if is_quiet else None)
     missing = [other for other in earlier if other.size > 1 and _lacks_znodes(other, present)]
     if missing and is_application:
         what = "an application has changed this znode after a client deleted znodes below it"
@@ -241,17 +244,23 @@ def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) ->
     return Proposal(action, None, [*wider, *[*others, *earlier][:LARGEST]])
 
 
-def _commands_before(timeline: ServerTimeline, last: HistoryEntry) -> tuple[list[Action], bool]:
+def _commands_before(
+    timeline: ServerTimeline, last: HistoryEntry, found: FoundActions | None
+) -> tuple[list[Action], bool]:
     """Return the isolated deletions and overwrites shortly before a change, the largest first, and
-    whether the session of that change had written there before, as an application does."""
+    whether the session of that change had written there before, as an application does. `found` is
+    a search that has covered that time, if there is one."""
     search = partial(_search, timeline, last.path, upto=last.zxid - 1, past=last, far=True)
-    found = search(CHANGES_GLANCED_AT)
-    if is_application := any(other.newest.session == last.session for other in found.actions):
+    found = found or search(CHANGES_GLANCED_AT)
+    own = (other for other in found.actions if other.newest.session == last.session)
+    is_application = any(other.first < last.zxid for other in own)
+    if is_application and not _is_reached(found, last.time_ms - REPEAT_MS):
         found = search(CHANGES_SEARCHED)
     commands = [
         other
         for other in found.actions
         if other.is_isolated
+        and other.newest.zxid < last.zxid
         and other.newest.session != last.session
         and last.time_ms - other.newest.time_ms <= REPEAT_MS
         and (DELETE in other.counts or (is_application and CREATE not in other.counts))
@@ -277,8 +286,8 @@ def _is_routine(action: Action) -> bool:
     return all(run.is_routine for run in action.runs) or not action.newest.session
 
 
-def _is_reached(found: FoundActions, change: HistoryEntry) -> bool:
-    return found.since_ms is None or found.since_ms < change.time_ms
+def _is_reached(found: FoundActions, time_ms: int) -> bool:
+    return found.since_ms is None or found.since_ms < time_ms
 
 
 def _own_changes(
