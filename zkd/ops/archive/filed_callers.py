@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from operator import attrgetter
 from typing import Final
 
 from zkd.base.errors import BAD_JSON
@@ -32,9 +33,11 @@ class _Listing:
         """The directory's path, inode and modification time."""
         self._seen_at = self._listed_at = 0.0
         """The monotonic times at which that state was first seen, and last listed."""
-        self._files: list[SegmentFile] = []
+        self._parsed: dict[str, object] = {}
+        self._result: tuple[list[SegmentFile], list[tuple[int, int]]] = [], []
 
-    def files(self, store: FolderStore) -> list[SegmentFile]:
+    def of(self, store: FolderStore) -> tuple[list[SegmentFile], list[tuple[int, int]]]:
+        """Return the segments by their beginnings, and the ranges that they cover."""
         with self._lock:
             now, state = time.monotonic(), None
             with suppress(OSError):
@@ -43,23 +46,46 @@ class _Listing:
             if state is None or state != self._state:
                 self._state, self._seen_at = state, now
             if self._listed_at < self._seen_at + SETTLED_S:
-                parsed = (parse(name) for name in store.names())
-                files = [file for file in parsed if isinstance(file, SegmentFile)]
-                self._files, self._listed_at = sorted(files, key=lambda file: file.after), now
-            return self._files
+                self._list(store)
+                self._listed_at = now
+            return self._result
+
+    def _list(self, store: FolderStore) -> None:
+        known = self._parsed
+        self._parsed = {name: known.get(name) or parse(name) for name in store.names()}
+        if self._parsed.keys() == known.keys():
+            return
+        files = [file for file in self._parsed.values() if isinstance(file, SegmentFile)]
+        files.sort(key=attrgetter("after"))
+        ranges: list[tuple[int, int]] = []
+        for file in files:
+            if not ranges or file.after > ranges[-1][1]:
+                ranges.append((file.after, file.last))
+            elif file.last > ranges[-1][1]:
+                ranges[-1] = ranges[-1][0], file.last
+        self._result = files, ranges
 
 
 _LISTING: Final = _Listing()
 
 
+def filed_ranges(store: FolderStore) -> list[tuple[int, int]]:
+    """The ranges of zxids that the segments of all timelines cover, each as `after` and `upto`.
+    Raises OperatorError."""
+    return _LISTING.of(store)[1]
+
+
 def segment_files(store: FolderStore, ranges: Iterable[tuple[int, int]]) -> list[SegmentFile]:
     """The segments of all timelines that overlap one of the ranges of zxids, by their beginnings. A
     range is given as `after` and `upto`. Raises OperatorError."""
-    wanted = list(ranges)
+    if not (wanted := list(ranges)):
+        return []
+    lowest = min(after for after, _ in wanted)
     return [
         file
-        for file in (_LISTING.files(store) if wanted else ())
-        if any(file.after < upto and after < file.last for after, upto in wanted)
+        for file in _LISTING.of(store)[0]
+        if file.last > lowest
+        and any(file.after < upto and after < file.last for after, upto in wanted)
     ]
 
 

@@ -82,7 +82,7 @@ class FolderStore(Store):
         sizes = {}
         for name in self.names():
             with suppress(FileNotFoundError):
-                status = (self.path / name).stat()
+                status = os.stat(f"{self.where}/{name}")  # noqa: PTH116  a Path for each is slow
                 sizes[name] = max(status.st_size, status.st_blocks * 512)
         return sizes
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from zkd.base.bus.queries import Reply, Statistics
 from zkd.ops.archive.callers import Caller, Callers, certain_callers
-from zkd.ops.archive.filed_callers import callers_in, segment_files
+from zkd.ops.archive.filed_callers import callers_in, filed_ranges, segment_files
 from zkd.ops.archive.server import FEW_CALLERS
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.processes import living
@@ -64,7 +64,7 @@ def _kept(store: FolderStore, shared: SharedLog) -> list[tuple[int, int]]:
     segments."""
     with shared.reader() as log:
         purged_to = log.meta().purged_to
-    filed = [(file.after, file.last) for file in segment_files(store, [(0, MAX_ZXID)])]
+    filed = filed_ranges(store)
     return [*filed, (max([purged_to, *(last for _, last in filed)]), MAX_ZXID)]
 
 

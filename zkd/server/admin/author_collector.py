@@ -13,7 +13,7 @@ from typing import Final
 
 from zkd.base.bus.queries import AskMembers, Reply
 from zkd.config import Config
-from zkd.ops.archive.filed_callers import segment_files
+from zkd.ops.archive.filed_callers import filed_ranges
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local import members
 from zkd.ops.local.authors import CALLERS, callers_of, range_question, ranges_of
@@ -120,7 +120,7 @@ class AuthorCollector:
         with self._recorder.shared_log.reader() as log:
             logged = log.meta().purged_to, upto
         store = FolderStore(self._config.data_dir / HISTORY_NAME)
-        return [logged, *((file.after, file.last) for file in segment_files(store, [(0, upto)]))]
+        return [logged, *filed_ranges(store)]
 
 
 def distant(config: Config) -> set[int]:
