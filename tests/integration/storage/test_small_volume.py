@@ -123,6 +123,7 @@ def test_a_program_that_keeps_taking_all_space_costs_no_history_and_no_write(
     while time.monotonic() < end:
         ballasts = [fill(server.data_dir) for server in servers[:crowded]]
         time.sleep(0.01)  # the neighbor's pace
+    assert not any(" process.died " in server.log.read_text() for server in servers)
     for ballast in ballasts:
         ballast.unlink()
     writer.more()

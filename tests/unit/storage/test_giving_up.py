@@ -19,6 +19,7 @@ from zkd.storage.space.giving_up import (
 
 RESERVE = 256 * MIB
 SPARE, PRECIOUS = 400 * MIB, 200 * MIB
+PROMISED = MIB
 ALL = 1 << 50
 STEP_S = 1.0
 
@@ -60,7 +61,14 @@ class Volume:
             size *= not is_waiting
             self.free, self.written = self.free - size, self.written + size
             self.waited_s += STEP_S * is_waiting
-            sizes = self.free, RESERVE, self.free, self.foreign, self.spare, self.precious
+            sizes = (
+                self.free,
+                RESERVE,
+                self.free - PROMISED,
+                self.foreign,
+                self.spare,
+                self.precious,
+            )
             reading = VolumeReading(self.now, *sizes, size, is_waiting, order)
             spare, precious, self.memory = decide(reading, self.memory)
             self.spare, self.precious = self.spare - spare, self.precious - precious
@@ -88,14 +96,15 @@ def test_a_runaway_neighbor_gets_nothing_for_minutes_and_little_in_hours():
     assert volume.lost == 0
     volume.run(5 * 3600, writes=10_000, neighbor=ALL)
     assert volume.precious == PRECIOUS
-    assert 0 < volume.lost <= 5 * WORKING_MIN
+    assert 0 < volume.lost <= 5 * (WORKING_MIN + PROMISED)
 
 
 def test_a_slow_neighbor_does_not_get_the_archives():
     volume = Volume()
     volume.take(volume.free - 30 * MIB)
     volume.run(3 * 3600, writes=1000, neighbor=200_000)
-    assert volume.lost <= 8 * WORKING_MIN
+    attempts = 5  # after pauses of 10, 20, 40 and 80 minutes
+    assert volume.lost <= attempts * 2 * (WORKING_MIN + PROMISED)
 
 
 def test_a_server_that_starts_on_a_full_volume_does_not_feed_a_neighbor():
@@ -110,7 +119,7 @@ def test_writes_get_the_space_that_a_neighbor_leaves_alone(left, wait_s):
     volume.take(volume.free - left)
     volume.run(2 * PAUSE_S, writes=10_000)
     assert volume.waited_s <= wait_s
-    assert volume.lost <= volume.written + WORKING_MIN
+    assert volume.lost <= volume.written + WORKING_MIN + PROMISED
 
 
 def test_writes_resume_at_once_when_the_neighbor_returns_some_space():
@@ -135,7 +144,7 @@ def test_an_order_restores_the_reserve_and_no_more():
     volume = Volume()
     volume.take(ALL)
     volume.run(STEP_S, order=True)
-    assert (volume.free, volume.precious) == (RESERVE, PRECIOUS)
+    assert (volume.free, volume.precious) == (RESERVE + PROMISED, PRECIOUS)
 
 
 @pytest.mark.parametrize("seed", range(50))

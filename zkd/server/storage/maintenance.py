@@ -9,6 +9,7 @@ the process rewrites data files that were removed or moved while open.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +21,7 @@ from zkd.base.system.files import sync_folder
 from zkd.config import remembered
 from zkd.ops.archive.space import survey_of
 from zkd.storage import identity
+from zkd.storage.errors import DiskFull
 from zkd.storage.files import HISTORY_NAME, MEMBERS_NAME, PENDING_RESTORES
 from zkd.storage.repair.aside import JOURNAL
 from zkd.storage.space.rule import STEP_MIN
@@ -44,7 +46,7 @@ POLL_S: Final = 0.02
 """The interval between checks for the supervisor's stop order while waiting for a retry."""
 
 START_BYTES: Final = 8 * STEP_MIN
-"""What a start on a full disk deletes of the archives."""
+"""What a start on a full disk deletes of the spare archives."""
 
 
 def run_pending_restores(
@@ -115,14 +117,27 @@ def _restore(
     return {"zxid": done.zxid, "before": str(done.moved[0]) if done.moved else None}
 
 
-def trim_archives(config: Config) -> dict[str, int]:
-    """Trim the history and the snapshots before the engine opens, which takes some free space.
-    Returns the bytes removed from each."""
+def open_with_room(config: Config, open_engine: Callable[[], Engine]) -> Engine:
+    """Open the engine, which takes some free space. On a full disk, spare archives are given up
+    first, and precious ones only if the engine cannot open without their space."""
+    given_up = _give_up(config, precious=False)
+    try:
+        engine = open_engine()
+    except OperatorError as error:
+        if error.code != DiskFull.code or not (more := _give_up(config, precious=True)):
+            raise
+        given_up += more
+        engine = open_engine()
+    engine.space.given_up.update(given_up)
+    return engine
+
+
+def _give_up(config: Config, *, precious: bool) -> Counter[str]:
     with suppress(OSError):  # the engine reports an unusable directory
         survey = survey_of(config)
         if survey.tree.tree and min(survey.tree.free, survey.log.free) < STEP_MIN:
-            return survey.give_up_at_once(START_BYTES)
-    return {}
+            return survey.give_up_at_once(STEP_MIN if precious else START_BYTES, precious=precious)
+    return Counter()
 
 
 def seal_before_fork(config: Config) -> None:

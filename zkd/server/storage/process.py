@@ -16,6 +16,7 @@ import os
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Final
 
@@ -93,8 +94,8 @@ class StorageProcess:
         """The result of the restore that ran at the start of this launch; empty if none ran."""
         if not config.distributed:
             maintenance.seal_before_fork(config)
-        trimmed = maintenance.trim_archives(config)
-        self.engine = Engine(
+        open_engine = partial(
+            Engine,
             config.data_dir,
             config.data_log_dir,
             settings,
@@ -103,7 +104,7 @@ class StorageProcess:
             migrating=self._report_migration,
             archives=archives_of(config),
         )
-        self.engine.space.given_up.update(trimmed)
+        self.engine = maintenance.open_with_room(config, open_engine)
         self._paced_bytes = 0
         """The engine's `appended_bytes` at the last call of `_work`."""
         if config.history_retain:

@@ -100,7 +100,7 @@ class Deletions(NamedTuple):
 def decide(reading: VolumeReading, memory: VolumeMemory) -> Deletions:
     """Decide on one reading of a volume."""
     memory = _observed(reading, memory)
-    target = 0
+    target = reading.working  # which is negative if the server has promised more than it has
     if reading.is_ordered:
         target = reading.reserve
     elif (reading.written or reading.is_waiting) and not memory.is_holding:

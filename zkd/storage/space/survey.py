@@ -117,11 +117,15 @@ class VolumeSurvey:
                     size -= freed
         return removed
 
-    def give_up_at_once(self, most: int = UNLIMITED, *, plan: bool = False) -> Counter[str]:
-        """Free up to `most` bytes of each working reserve, while no server watches the volumes."""
+    def give_up_at_once(
+        self, most: int = UNLIMITED, *, precious: bool = True, plan: bool = False
+    ) -> Counter[str]:
+        """Free up to `most` bytes of each working reserve, while no server watches the volumes.
+        Without `precious`, only spare files are removed."""
         removed: Counter[str] = Counter()
         for usage in self.with_archives().values():
             reading = self.reading(usage, 0.0)
+            reading = reading if precious else reading._replace(precious=0)
             reserve = min(reading.reserve, reading.working + most)
             decision = decide(reading._replace(reserve=reserve, is_ordered=True), VolumeMemory())
             removed += self.give_up(usage, decision, plan=plan)
