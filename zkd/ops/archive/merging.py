@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeGuard
 
+from zkd.ops.archive.callers import certain_callers
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.retention import PERIODS, HistoryLimits
@@ -105,6 +106,8 @@ class HistoryMerger:
             except (Missing, Damaged):  # its neighbors are joined by the next call
                 self._final.add(file.name)
                 break
+            # A caller that was still connected must not stand for the later parts.
+            segment.callers = certain_callers(segment.callers, segment.last)
             own = len(segment.content) + CALLER_BYTES * len(segment.callers)
             if parts and size + own > most:
                 self._final.add(self._put(timeline.name, parts).name)

@@ -10,7 +10,7 @@ from archives import NAME, body
 from zkd.base.jute.txn import HEADER, HEADER_BYTES
 from zkd.config.kinds import DAY, GIB, HOUR, MINUTE
 from zkd.ops.archive import filed_callers, merging
-from zkd.ops.archive.callers import Caller
+from zkd.ops.archive.callers import OPEN, Caller
 from zkd.ops.archive.history import ArchiveHistory
 from zkd.ops.archive.merging import HistoryMerger
 from zkd.ops.archive.retention import HistoryLimits
@@ -60,6 +60,15 @@ def test_no_file_spans_a_gap_a_step_of_the_clock_or_damage(store):
     files = {zxid: put(store, zxid, zxid % 6) for zxid in (1, 2, 4, 5, 6, 7, 8, 9, 10)}
     store.put(files[8].name, [b"damaged"])
     assert settle(store, DAY) == [(0, 2), (3, 5), (5, 7), (7, 8), (8, 10)]
+
+
+def test_a_caller_is_not_extended_to_a_write_whose_caller_is_unknown(store):
+    session = HEADER.unpack_from(body(1))[0]
+    put_segment(store, NAME, Segment.of(0, [body(1)], [Caller(session, 1, OPEN, "a:1", "", 1)]))
+    put_segment(store, NAME, Segment.of(1, [body(2)]))
+    assert settle(store, 10**14) == [(0, 2)]
+    known = [caller is not None for *_, caller in changes(ArchiveHistory(timelines(store), ""))]
+    assert known == [True, False]
 
 
 def test_a_file_is_a_small_part_of_the_retained_time_and_size(store):
