@@ -226,7 +226,7 @@ def requests(route: Route, zxids: Mapping[str, list[int]], session: int) -> Iter
     in_query, in_body = _parameters(route)
     choices = {}
     for name, required in {**dict.fromkeys(in_path, True), **in_query, **in_body}.items():
-        if required:
+        if required or name == "zxid":
             assert name in values, f"{route.method} {route.path}: add {name} to VALUES"
             choices[name] = values[name]
         elif name in OPTIONAL:
@@ -234,8 +234,9 @@ def requests(route: Route, zxids: Mapping[str, list[int]], session: int) -> Iter
     for combination in itertools.product(*choices.values()):
         chosen = dict(zip(choices, combination, strict=True))
         moments = zxids.get(str(chosen.get("path")), [1]) if "zxid" in chosen else [None]
-        for zxid in moments:
-            given = chosen | {"zxid": zxid and hex(zxid)}
+        forms = ["zxid", *["action"] * ("action" in in_query)]
+        for zxid, form in itertools.product(moments, forms):
+            given = chosen | {form: zxid and hex(zxid)}
             path = route.path.format_map({name: quote(str(given[name]), "") for name in in_path})
             query = {name: given[name] for name in in_query if given.get(name) is not None}
             query |= OF_PAGES if is_page(route) else {}

@@ -231,9 +231,9 @@ def test_a_deleted_subtree_is_planned_restored_and_taken_back(run_zkd) -> None:
 
         client.set("/eu/shop", b"closed")
         client.delete("/eu/shop/key")
-        assert run_zkd(*restore, "--only-missing")[1].endswith(
-            ": 1 created, 0 changed, 0 deleted\n"
-        )
+        done, _, kept = run_zkd(*restore, "--only-missing")[1].splitlines()
+        assert done.endswith(": 1 created, 0 changed, 0 deleted")
+        assert "kept /eu/shop:" in kept
         assert client.get("/eu/shop")[0] == b"closed"
         way_back, done = run_zkd(*restore)[1].splitlines()
         assert done.endswith(": 0 created, 1 changed, 1 deleted")
