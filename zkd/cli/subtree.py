@@ -209,7 +209,7 @@ def import_(
 @options.recursive("Also copy the znodes below SOURCE.", old=["-r"])
 @_EPHEMERALS
 @_COUNTERS
-@options.as_json("Print a JSON object like that of `zkd subtree import`.")
+@options.as_json("Print the same JSON fields as `zkd subtree import`.")
 def cp(
     source: str,
     destination: str,

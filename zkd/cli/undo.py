@@ -79,7 +79,7 @@ def undo(
     With --at or --before, the whole subtree returns to that point in time instead. That undoes the
     writes of all clients, and deletes newer znodes.
 
-    The writes, the exit status and the JSON fields are those of `zkd restore --path`. In addition,
+    The writes, the exit status and the JSON fields are as for `zkd restore --path`. In addition,
     `authors` lists the ten sessions with the most changes, and `other_changes` counts the rest. For
     an action, `action` has its name, `conflicts` has the `chosen` state of each conflict, and
     `overwritten` lists the znodes in which a client's write was lost while the command ran. The

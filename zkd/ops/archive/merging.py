@@ -1,8 +1,8 @@
 """Joins the small segments of a history, so that the number of its files does not grow with age.
 
 A server that writes little closes a segment every two minutes. The segments of a past hour become
-one file, and so do those of a past day, as far as they fit. The joined file is written first. Its
-parts are removed by a later call, so a reader that lists the directory always finds one of both.
+one file if they fit, and later the files of a past day do too. The joined file is written first.
+A later call removes its parts, so a reader that lists the directory finds the file or its parts.
 """
 
 from __future__ import annotations

@@ -67,8 +67,8 @@ def is_outdated(snapshot: SnapshotFile, written_ms: int, interval_ms: float, now
 
 def plausible_times(times: Sequence[int], now_ms: int) -> list[int]:
     """Correct the times of files, which are given in the order of their content. A wrong clock must
-    neither expire a file early nor keep it for ever. A time in the future therefore becomes that of
-    the next file, and a time before that of an earlier file becomes that file's."""
+    neither expire a file early nor keep it forever. A file that is dated in the future therefore
+    gets the next file's time. A file that is dated before an earlier file gets that file's time."""
     corrected, following = [], now_ms
     for time_ms in reversed(times):
         following = time_ms if time_ms <= now_ms else following

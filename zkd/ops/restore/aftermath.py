@@ -36,7 +36,7 @@ def timeline_of(server: Config) -> Iterator[ServerTimeline]:
 def writes_since(
     server: Config, top: str, after: int, upto: int | None = None, without: int | None = None
 ) -> Iterator[TxnChange]:
-    """Yield the changes of a subtree above the zxid `after`, except those of the session `without`.
+    """Yield the changes of a subtree above the zxid `after`. The session `without` is skipped.
     Raises OperatorError."""
     with timeline_of(server) as timeline:
         last = timeline.committed if upto is None else upto
