@@ -63,6 +63,7 @@ class Timeline:
         self.files: list[SegmentFile] = []
         """The segments, by their beginnings."""
         self.has_manifest = False
+        self._last_read: tuple[SegmentFile, Segment] | None = None
         self.list_again(names)
 
     def list_again(self, names: Iterable[str]) -> None:
@@ -211,13 +212,17 @@ class Timeline:
         return next((segment[0] for segment in self.segments(zxid - 1, zxid)), None)
 
     def read(self, file: SegmentFile) -> Segment:
-        """The segment in a file."""
+        """The segment in a file. The last one is kept, because searches return to it."""
+        if self._last_read is not None and self._last_read[0] == file:
+            return self._last_read[1]
+        self._last_read = None  # the next one reuses its memory
         where = self.store.place(file.name)
         with self.store.open(file.name) as stream:
             data = b"".join(unpacked(stream, where))
         segment = Segment.decode(data, where)
         if segment.file(self.name) != file:
             raise Damaged("the transactions in this file do not match its name", where)
+        self._last_read = file, segment
         return segment
 
     @contextmanager

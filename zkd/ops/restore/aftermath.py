@@ -15,7 +15,6 @@ from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.histories import present_timeline
 from zkd.ops.local.processes import folder_of_server
-from zkd.ops.local.sessions import sessions_at
 from zkd.ops.restore.merging import is_same_content, lasting
 from zkd.ops.restore.remains import CONCURRENT, EPHEMERAL, LostEphemeral, Remains
 from zkd.plugins.trees import CurrentTree
@@ -94,6 +93,8 @@ def add_concurrent(
 def add_addresses(remains: Remains, server: Config) -> None:
     """Ask the members for the clients of the sessions that have lost ephemerals."""
     if remains.lost:
+        from zkd.ops.local.sessions import sessions_at  # loads all views of a server
+
         with suppress(OperatorError):
             rows = sessions_at(folder_of_server(server), of_all=True).rows
             clients = {row.session: row.client or None for row in rows}

@@ -32,7 +32,7 @@ _REASONS: Final = {
 @dataclass(frozen=True, slots=True)
 class LostEphemeral:
     """An ephemeral znode that another client has deleted, and whose session is still open.
-    `address` is the address of that session's client, or None if it is not connected."""
+    `address` is the address of that session's client, or None if no member has named one."""
 
     path: str
     session: int
@@ -67,7 +67,7 @@ class Remains:
         by_session = sorted(self.lost, key=lambda lost: (lost.session, lost.path))
         for session, group in groupby(by_session, lambda lost: lost.session):
             own = list(group)
-            client = f"session {hexadecimal(session)} ({own[0].address or 'not connected'})"
+            client = f"session {hexadecimal(session)} ({own[0].address or 'address unknown'})"
             paths = some_of([lost.path for lost in own])
             yield f"{printable(client)} has lost the ephemeral {paths}: restart that client"
         for path, widened in self.more_open.items():
