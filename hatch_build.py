@@ -130,6 +130,7 @@ zkd/storage/treefile/btree.py
 zkd/storage/treefile/changes.py
 zkd/storage/treefile/counters.py
 zkd/storage/treefile/descent.py
+zkd/storage/treefile/page_format.py
 zkd/storage/treefile/prefetch.py
 zkd/storage/engine.py
 zkd/storage/txnlog/log.py

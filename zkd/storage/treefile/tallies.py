@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
 
 from zkd.base.checksums import adler32, crc32
-from zkd.storage.treefile.btree import Records, StoredValue, columns_of, fingerprint, mixed, require
+from zkd.storage.treefile.btree import Records, StoredValue, columns_of, fingerprint, mixed
+from zkd.storage.treefile.page_format import require
 from zkd.tree.paths import SYSTEM_PREFIX
 from zkd.tree.stat import CTIME, CZXID, DATA_LENGTH, MZXID, NUM_CHILDREN, OWNER, PZXID, STAT_BYTES
 

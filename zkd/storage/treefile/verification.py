@@ -18,7 +18,8 @@ import apsw
 
 from zkd.base.system.files import open_descriptor
 from zkd.storage.errors import TreeDamaged
-from zkd.storage.treefile.btree import PageFile, Records, require
+from zkd.storage.treefile.btree import PageFile, Records
+from zkd.storage.treefile.page_format import require
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.tallies import IndexTally, NodeTally, owner_hash
 from zkd.tree.digest import MASK
