@@ -118,6 +118,7 @@ def test_a_program_that_keeps_taking_all_space_costs_no_history_and_no_write(
     patterns = "history/*.zst", "snapshots/snapshot.*"
     archives = [path for one in servers for own in patterns for path in one.data_dir.glob(own)]
 
+    overwrite(servers[0].port, 10, 3 * MB // 2, 10_000)  # which only the log has
     writer, end = Writer(client), time.monotonic() + 60
     writer.more()
     while time.monotonic() < end:
@@ -131,6 +132,7 @@ def test_a_program_that_keeps_taking_all_space_costs_no_history_and_no_write(
     ensemble.alike(writer.stop())
     assert [path for path in archives if not path.exists()] == []
     for server in servers:
+        assert " history.gap " not in server.log.read_text()
         undo = "undo", "/precious", server.data_dir, "--action", hex(deleted), "--plan"
         assert "create /precious" in run_zkd(*undo)[1]
 

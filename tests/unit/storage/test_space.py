@@ -27,6 +27,7 @@ from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.space import archives_of
 from zkd.ops.archive.store import FolderStore
+from zkd.server.storage.maintenance import open_with_room
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage import database
 from zkd.storage.repair.check import check
@@ -36,6 +37,8 @@ from zkd.storage.space import shrinking
 from zkd.storage.space.rule import VolumeUsage, divide
 from zkd.storage.treefile import writer
 from zkd.storage.treefile.generation import GenerationWriter
+from zkd.storage.treefile.named import node_at
+from zkd.storage.treefile.reader import open_tree
 
 MB = 1 << 20
 SETTINGS = StorageSettings(reserve_bytes=MB)
@@ -283,6 +286,76 @@ def test_the_log_shrinks_after_a_purge(tmp_path, monkeypatch):
     with closing(started(tmp_path, replace(SETTINGS, log_retain=1))) as engine:
         work_until(engine, lambda: engine.log.path.stat().st_size < MB // 2)
     assert_whole(tmp_path, model)
+
+
+def test_a_mostly_free_tree_shrinks_in_one_step_beside_a_reader(tmp_path, monkeypatch):
+    monkeypatch.setattr(shrinking, "UNUSED_S", 0.1)
+    model, paths = Model(), [f"/n{number}" for number in range(400)]
+    with closing(started(tmp_path)) as engine:
+        write(engine, [model.create(path, path.encode() * 20_000) for path in paths])
+        engine.request_flush(0.0)
+        work_until(engine, lambda: engine.tree.zxid == model.zxid)
+        with closing(open_tree(tmp_path / "data", tmp_path / "log", cache_bytes=0)) as reader:
+            write(engine, [model.delete(path) for path in paths if not path.endswith("7")])
+            statements = []
+            engine.tree.db.trace_v2(
+                apsw.SQLITE_TRACE_STMT, lambda one: statements.append(one["sql"])
+            )
+            engine.request_flush(0.0)
+            work_until(engine, lambda: engine.tree.zxid == model.zxid)
+            work_until(engine, lambda: not engine.tree.pages.free and not engine.tree.busy)
+            assert node_at(reader, "/n398").data == b"/n398" * 20_000, "the reader's state lasts"
+            assert engine.tree.wal_frames * database.PAGE_BYTES > engine.tree.pages.used
+        work_until(engine, lambda: engine.tree.path.stat().st_size < 5 * MB)
+        assert not any("incremental_vacuum" in statement for statement in statements)
+        assert shrinking.FreePages(engine.tree.db).is_incremental
+        assert engine.tree.db.pragma("synchronous") == 1
+        write(engine, [model.create("/after", b"x")])
+    copy = shrinking.compact_copy(engine.tree.path)
+    assert not copy.exists()
+    copy.write_bytes(b"left by a crash")
+    started(tmp_path).close()
+    assert not copy.exists()
+    assert_whole(tmp_path, model)
+
+
+@system
+def test_another_program_does_not_get_the_rows_that_the_history_lacks(disk):
+    model = Model()
+    config = configuration.load(None, {"dataDir": str(disk / "data"), "clientPort": "1"})
+    with closing(started(disk, archives=archives_of(config))) as engine:
+        for batch in range(30):
+            write(engine, [model.create(f"/n{batch}-{n}", bytes(1000)) for n in range(100)])
+        engine.needed_above = recorded = model.zxid - 2000
+        engine.request_flush(0.0)
+        engine.work(0.1)
+        work_until(engine, lambda: engine.tree.synced == model.zxid)
+        for _ in range(5):
+            ballast = fill(disk)
+            os.truncate(ballast, ballast.stat().st_size - 2 * MB)  # a purge needs some WAL
+            engine.space.settle(engine.keeper, engine.tree)
+            engine.work(0.1)
+        assert engine.log.meta.purged_to == recorded
+
+
+@system
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_start_on_a_full_volume_takes_the_last_day_only_if_it_must(disk, is_needed):
+    config = configuration.load(
+        None, {"dataDir": str(disk / "data"), "dataLogDir": str(disk / "log"), "clientPort": "1"}
+    )
+    started(disk).close()
+    (disk / "data" / "history").mkdir()
+    for zxid in range(10):
+        file = SegmentFile("0a0a0a0a", zxid, zxid + 1, now_ms(), now_ms())
+        (disk / "data" / "history" / file.name).write_bytes(bytes(200_000))
+    if is_needed:
+        (disk / "log" / "reserve").unlink()
+    fill(disk)
+    with closing(open_with_room(config, lambda: open_engine(disk, SETTINGS))) as engine:
+        left = len(list((disk / "data" / "history").iterdir()))
+        assert left == (7 if is_needed else 10)
+        assert engine.space.given_up["history"] == (10 - left) * 200_000
 
 
 def test_a_received_or_restored_tree_can_shrink(tmp_path):

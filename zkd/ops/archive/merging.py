@@ -27,6 +27,8 @@ SMALL_TXNS: Final = 10_000
 """A file is joined with others only if it is below both limits."""
 CALLER_BYTES: Final = 300
 """The memory of one caller of a segment."""
+FORGET_FILES: Final = 512
+"""The parsed names are forgotten whenever this many files have been removed."""
 ROOM_SHARE: Final = 32
 """A joined file has at most this part of the history's room, because it is removed as a whole."""
 
@@ -90,6 +92,8 @@ class HistoryMerger:
             for file in covered(files):
                 self._store.remove(file.name)
                 del sizes[file.name]
+                if len(sizes) % FORGET_FILES == 0:
+                    parse.cache_clear()
                 yield
         most = min(SEGMENT_BYTES, limits.room // ROOM_SHARE)
         open_sizes = {name: size for name, size in sizes.items() if name not in self._final}

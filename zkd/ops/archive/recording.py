@@ -12,6 +12,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.system.ownership import make_folder
 from zkd.config.model import Config
+from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
@@ -155,7 +156,7 @@ def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:
     """Remove the files that exceed the limits, and the leftovers of killed processes. `present` is
     the name of the server's timeline. Raises OperatorError."""
     store.remove_partial()
-    for name in superfluous(store.sizes(), present, limits, now_ms()):
+    for name in superfluous(store.sizes(), present, limits, expiry_ms()):
         store.remove(name)
 
 

@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.retention import HistoryLimits, superfluous
-from zkd.ops.archive.segment import now_ms
 from zkd.storage.files import (
     HISTORY_NAME,
     SNAPSHOTS_NAME,
@@ -119,7 +119,7 @@ class _History(_Folder):
         segments = [file for name in self._sizes if isinstance(file := parse(name), SegmentFile)]
         present = max(segments, key=lambda file: file.last_ms).timeline if segments else ""
         spare, every = (
-            superfluous(self._sizes, present, limits, now_ms())
+            superfluous(self._sizes, present, limits, expiry_ms())
             for limits in (HistoryLimits(PRECIOUS_MS, UNLIMITED), HistoryLimits(PRECIOUS_MS, 0))
         )
         return spare, every[len(spare) :]

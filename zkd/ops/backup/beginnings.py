@@ -19,7 +19,7 @@ from zkd.ops.archive.packing import PIECE_BYTES, packed
 from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup.catalog import Catalog
-from zkd.ops.backup.retention import base_of
+from zkd.ops.backup.retention import Rule, base_of
 from zkd.storage.database import has_wal
 from zkd.storage.snapshots.renewal import related
 from zkd.storage.treefile.reader import TreeReader
@@ -54,12 +54,12 @@ def was_skipped(source: Timeline, server: Timeline, catalog: Catalog) -> bool:
     )
 
 
-def first_base(source: Timeline, horizon_ms: float) -> SnapshotFile | None:
+def first_base(source: Timeline, rule: Rule) -> SnapshotFile | None:
     """The snapshot from which a history restores the most moments after the horizon, up to its end.
     It may be the empty tree, which has no file."""
     span = source.spans()[-1]
     snapshots = [snapshot for snapshot in source.snapshots if snapshot.zxid >= span.first]
-    if (old := base_of(source, horizon_ms)) in snapshots:
+    if (old := base_of(source, rule)) in snapshots:
         return old
     if span.first == 0:
         return SnapshotFile(source.name, 0, span.first_ms)

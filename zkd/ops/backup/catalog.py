@@ -143,17 +143,22 @@ class Catalog(Store):
         self._store.remove(name)
         self._names.discard(name)
 
+    def forget_expired(self, timeline: str, rule: Rule) -> None:
+        """Stop tracking the expired files of a timeline, where files cannot be removed. Otherwise
+        every round would take longer than the one before."""
+        files = expired([self.timeline(timeline)], [], rule)
+        self._names.difference_update(file.name for file in files)
+
     def _counted(self, chunk: bytes) -> bytes:
         self.bytes_put += len(chunk)
         return chunk
 
 
-def purge(
-    catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule, now_ms: int
-) -> Iterator[str]:
+def purge(catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule) -> Iterator[str]:
     """Remove files one by one, and yield the name of each; the caller may stop at any of them.
 
     `present`: the name of the timeline that the server is in. Raises OperatorError."""
+    now_ms = rule.now_ms
     listed = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
     own = (timeline.snapshots for timeline in listed if timeline.name in catalog.own)
     beginnings = [min((snapshot.time_ms for snapshot in snapshots), default=0) for snapshots in own]

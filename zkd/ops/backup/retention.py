@@ -10,7 +10,6 @@ from pathlib import Path
 
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.retention import plausible_times
-from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.timeline import Timeline
 from zkd.storage.snapshots import retention
 
@@ -18,18 +17,19 @@ from zkd.storage.snapshots import retention
 @dataclass(frozen=True, slots=True)
 class Rule:
     """What a backup keeps: every moment since `horizon_ms` (ms since 1970), and the last snapshot
-    of each of the last `hourly` hours, `daily` days and `weekly` weeks."""
+    of each of the last `hourly` hours, `daily` days and `weekly` weeks. `now_ms` is the present."""
 
     horizon_ms: float
     hourly: int
     daily: int
     weekly: int
+    now_ms: int
 
 
-def base_of(timeline: Timeline, horizon_ms: float) -> SnapshotFile | None:
-    """The snapshot that restores the moment `horizon_ms`: the last one that is not younger."""
-    times = plausible_times([snapshot.time_ms for snapshot in timeline.snapshots], now_ms())
-    count = bisect_right(times, horizon_ms)
+def base_of(timeline: Timeline, rule: Rule) -> SnapshotFile | None:
+    """The snapshot that restores the rule's horizon: the last one that is not younger."""
+    times = plausible_times([snapshot.time_ms for snapshot in timeline.snapshots], rule.now_ms)
+    count = bisect_right(times, rule.horizon_ms)
     return timeline.snapshots[count - 1] if count else None
 
 
@@ -44,7 +44,7 @@ def expired(
     old: list[SnapshotFile] = []
     needed: list[SnapshotFile] = []
     for timeline in present:
-        base = base_of(timeline, rule.horizon_ms)
+        base = base_of(timeline, rule)
         segments += [file for file in timeline.files if base and file.last <= base.zxid]
         for snapshot in timeline.snapshots:
             (old if base and snapshot < base else needed).append(snapshot)

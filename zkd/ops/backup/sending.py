@@ -19,6 +19,7 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive.callers import Caller
+from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.lineage import share_a_znode
 from zkd.ops.archive.manifest import Manifest
 from zkd.ops.archive.names import ManifestFile, SnapshotFile
@@ -159,6 +160,8 @@ class Sender:
             raise
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+        else:
+            catalog.forget_expired(done.timeline, self._rule())
         if self._is_continuous:
             done.snapshot = done.snapshot or next(reversed(arrived), None)
             if not (last or done.snapshot or self.is_sending_snapshot or self._purges_owed):
@@ -301,7 +304,7 @@ class Sender:
     def _send_missing(self, source: Timeline, stored: Timeline, done: Round) -> Iterator[Segment]:
         """Continue each span of `stored` as far as `source` can, and yield each sent segment. This
         also replaces lost files, but not purged ones."""
-        base = base_of(stored, self._rule().horizon_ms)
+        base = base_of(stored, self._rule())
         end = source.committed if isinstance(source, ServerTimeline) else source.end()
         spans = stored.spans()
         gaps = [(span.last, other.first) for span, other in pairwise(spans)]
@@ -363,7 +366,7 @@ class Sender:
         manifest names it first, so that it is never taken for the latest timeline."""
         recorded, present = source.described, catalog.manifests.get(place.name, place.manifest)
         assert recorded is not None
-        if first_base(source, self._rule().horizon_ms) is None:
+        if first_base(source, self._rule()) is None:
             return None
         follows = tuple(sorted({*present.follows, source.name}))
         catalog.put_manifest(place.name, replace(present, follows=follows))
@@ -384,7 +387,7 @@ class Sender:
             self._require_room(server)
         except OperatorError:
             return None  # `_put_snapshot` reports it, and a later run tries again
-        base = first_base(source, self._rule().horizon_ms)
+        base = first_base(source, self._rule())
         scratch, settings = self._destination.state.scratch, tree_settings(self._config)
         return base and send_base(source, base, stored, scratch, settings)
 
@@ -494,7 +497,7 @@ class Sender:
             self._purges_owed += 2  # a later round may remove only one file more than it adds
             return  # restic cannot remove a file while it stores another one
         self._purges_owed = max(0, self._purges_owed - 1)
-        for _ in purge(catalog, done.timeline, self._origin, self._rule(), now_ms()):
+        for _ in purge(catalog, done.timeline, self._origin, self._rule()):
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
@@ -505,12 +508,13 @@ class Sender:
         return closing(open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES))
 
     def _rule(self) -> Rule:
-        config = self._config
+        config, present_ms = self._config, expiry_ms()
         return Rule(
-            now_ms() - config.backup_keep_transactions,
+            present_ms - config.backup_keep_transactions,
             config.backup_keep_hourly,
             config.backup_keep_daily,
             config.backup_keep_weekly,
+            present_ms,
         )
 
 

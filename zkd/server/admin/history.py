@@ -89,6 +89,7 @@ class Recorder:
         self._store = FolderStore(config.data_dir / HISTORY_NAME)
         self.callers = CallerJournal(self._store, config.memory_budget)
         self._merger = HistoryMerger(self._store)
+        self._merge_error = ""
         self.shared_log = SharedLog(config.data_log_dir)
         self.collect: Callable[[int], None] = lambda _: None
         """Fetches the other members' callers up to a zxid, so that the next segment has them."""
@@ -169,7 +170,7 @@ class Recorder:
                 self.callers.compact()
                 BACKGROUND.clear(TASK)
             except Exception as error:  # noqa: BLE001  the thread's main loop
-                self.needed_above, self._log_identity, pause_s = MAX_ZXID, None, RETRY_S
+                self._log_identity, pause_s = None, RETRY_S
                 self._errors.add()
                 BACKGROUND.failed(TASK, error)
                 if reported != (reported := getattr(error, "what", repr(error))):
@@ -292,14 +293,21 @@ class Recorder:
         self._measure_shortfall(timeline, limits)
 
     def _merge(self, limits: HistoryLimits) -> bool:
-        """Join small files, and return whether there was work. A full disk only postpones it."""
+        """Join small files, and return whether there was work. A failure only postpones it."""
         began, has_worked = time.monotonic(), False
-        with suppress(OperatorError):
+        try:
             for _ in self._merger.steps(limits, now_ms()):
                 has_worked = True
                 self._upkeep_at = min(self._upkeep_at, began + MERGE_PAUSE_S)
                 if self._ending.is_set() or time.monotonic() > began + MERGE_S:
                     break
+        except OperatorError as error:
+            self._errors.add()
+            if self._merge_error != error.what:
+                self._log.warning("history.not_joined", **error.fields())
+            self._merge_error = error.what
+            return False  # on a full disk, `trim` may make room
+        self._merge_error = ""
         return has_worked
 
     def _take_snapshot(self, timeline: ServerTimeline, limits: HistoryLimits) -> bool:

@@ -1,13 +1,18 @@
 """Returns the free pages of a database to the file system, while other processes read it.
 
 With `auto_vacuum=INCREMENTAL`, SQLite can move a file's last pages into free ones, a few at a time.
+It searches the list of free pages for each one, so the cost of a page grows with that list. A file
+that is mostly free is therefore overwritten with a compact copy of itself, if the copy is small.
+
 The file is cut at the next complete checkpoint. A file of release 1.1.0 or earlier lacks the
-pointer map that this takes, and gets it by being rewritten.
+pointer map that the steps take, and gets it by being rewritten.
 """
 
 from __future__ import annotations
 
 import time
+from contextlib import closing
+from pathlib import Path
 from typing import Final
 
 import apsw
@@ -19,6 +24,8 @@ FREE_BYTES_MIN: Final = 256 << 10
 UNUSED_S: Final = 20.0
 """How long pages stay free before they are returned, unless the volume needs them."""
 PAGES_AT_ONCE: Final = 16
+SHORT_LIST_BYTES: Final = 16 << 20
+"""With this many bytes in free pages, the search of their list costs less than moving a page."""
 
 
 class FreePages:
@@ -60,13 +67,16 @@ class FreePages:
         elif wanted >= FREE_BYTES_MIN:
             self.due = wanted
 
-    def release(self, step: int, seconds: float) -> None:
+    def release(self, step: int, seconds: float, copy_max: int = 0) -> None:
         """Return some of the due pages in one transaction, which writes less than `step` bytes and
-        takes about `seconds`. A full disk or a damaged page only postpones the work."""
+        takes about `seconds`. A mostly free file with at most `copy_max` bytes of content returns
+        all free pages instead. A full disk or a damaged page only postpones the work."""
         self.measure()
         before = self.used + self.free
         try:
-            if self.is_incremental:
+            if self.is_incremental and self.used <= min(copy_max, self.free - SHORT_LIST_BYTES):
+                self._compact()
+            elif self.is_incremental:
                 self._move(min(self.due, self.free, step // 4), time.monotonic() + seconds)
             else:
                 self._db.pragma("auto_vacuum", database.INCREMENTAL)
@@ -90,3 +100,25 @@ class FreePages:
             if time.monotonic() >= deadline:
                 break
         self._db.execute("COMMIT")
+
+    def _compact(self) -> None:
+        """Do what VACUUM does, but keep the copy on the file's volume instead of in memory."""
+        db, copy = self._db, compact_copy(Path(self._db.filename))
+        synchronous = db.pragma("synchronous")
+        try:
+            copy.unlink(missing_ok=True)
+            try:
+                db.pragma("synchronous", "off")  # for the copy, which need not reach the disk
+                db.execute("VACUUM INTO ?", (str(copy),))
+            finally:
+                db.pragma("synchronous", synchronous)
+            source = apsw.Connection(str(copy), apsw.SQLITE_OPEN_READONLY, db.open_vfs)
+            with closing(source), db.backup("main", source, "main") as backup:
+                backup.step()
+        finally:
+            copy.unlink(missing_ok=True)
+
+
+def compact_copy(path: Path) -> Path:
+    """Return the temporary file through which a database shrinks. A crash can leave it."""
+    return path.with_name(f".{path.name}.compact")

@@ -83,7 +83,7 @@ class Steward:
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
         survey.tree.promised += size - survey.tree.tree
-        withheld = self._give_up(survey, now)  # not for changes that may be overwrites
+        withheld = self._give_up(survey, keeper, now)  # not for changes that may be overwrites
         volumes = {tree.path.parent: survey.tree, log.path.parent: survey.log}
         self.usable = {
             folder: usage.free + usage.log + usage.wals + usage.archives
@@ -113,7 +113,7 @@ class Steward:
         if self.is_behind:
             self.measure_at = now + HURRIED_S
 
-    def _give_up(self, survey: VolumeSurvey, now: float) -> int:
+    def _give_up(self, survey: VolumeSurvey, keeper: LogKeeper, now: float) -> int:
         """Delete the archives that the server's writes need. Returns the bytes of those on the
         tree's volume that are withheld, because another program would take their space."""
         appended, self._appended_before = self.appended - self._appended_before, self.appended
@@ -130,6 +130,8 @@ class Steward:
             self.given_up.update(survey.give_up(usage, decision))
             if usage is survey.tree and decision.memory.is_holding:
                 withheld = usage.archives
+            if usage is survey.log:
+                keeper.is_crowded = decision.memory.is_holding
         return withheld
 
     def _count(self, keeper: LogKeeper, tree: TreeWriter) -> None:

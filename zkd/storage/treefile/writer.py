@@ -31,7 +31,7 @@ from zkd.base.bus.messages import Txn
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
 from zkd.storage.space.rule import UNLIMITED
-from zkd.storage.space.shrinking import FreePages
+from zkd.storage.space.shrinking import FreePages, compact_copy
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.changes import Changes
@@ -63,6 +63,8 @@ CUT_WAIT_S = 1.0
 """How long flushes wait for readers to let the WAL be cut, if the volume has room to go on."""
 SHRINK_S = 0.1
 """The longest step of returning free pages. A pause of the same length follows each step."""
+COPY_MAX = 256 << 20
+"""The largest tree that returns all its free pages in one step, by being copied."""
 
 PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"
@@ -84,6 +86,7 @@ class TreeWriter:
         self.path = path
         self.settings = settings
         database.settle_wal(path)
+        compact_copy(path).unlink(missing_ok=True)
         self.db = database.open_writer(
             path, synchronous="NORMAL", cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs
         )
@@ -585,7 +588,8 @@ class TreeWriter:
 
     def _release(self) -> None:
         self._is_releasing = True
-        self.pages.release(min(self._step, 4 * self.settings.tree_wal_bytes), SHRINK_S)
+        step = min(self._step, 4 * self.settings.tree_wal_bytes)
+        self.pages.release(step, SHRINK_S, min(self._step, COPY_MAX))
 
     def _released(self, _: object) -> None:
         now = time.monotonic()

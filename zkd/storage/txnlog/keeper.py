@@ -28,7 +28,7 @@ from zkd.storage.settings import StorageSettings
 from zkd.storage.space.rule import UNLIMITED
 from zkd.storage.space.shrinking import FreePages
 from zkd.storage.stagger import wait_for_slot
-from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter, mean_row_bytes
+from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, PURGE_BYTES, LogWriter, mean_row_bytes
 
 PURGE_ROWS = 1024
 """The usual number of log rows that one purge removes. More would slow the next append's fsync."""
@@ -37,6 +37,8 @@ PURGE_SLACK = 64
 busy server starts at twice the rows to retain."""
 HOLD_BYTES_MAX = 2 << 30
 """The log size above which no rows are spared for the history archive and learners."""
+SPARED_BYTES = 16 << 20
+"""The most unrecorded bytes that exceed the log's share while another program fills the volume."""
 SHRINK_S = 0.002
 """The duration of one step of returning free pages, which appends wait for."""
 CUT_RETRY_S = 0.25
@@ -76,6 +78,9 @@ class LogKeeper:
         """An estimate of the bytes in the log that the history archive has not copied yet."""
         self.hold_bytes = HOLD_BYTES_MAX
         """The log size above which the purge spares no rows for the history archive or learners."""
+        self.is_crowded = False
+        """Whether another program would take the space that the log gives up."""
+        self._recorded = MAX_ZXID
         self._weigh_at = 0.0
         self._opened_end = log.end
         """The log's last zxid at startup. Earlier rows do not count as the history archive's
@@ -221,6 +226,7 @@ class LogKeeper:
     def weigh(self, needed_above: int) -> None:
         """Measure the log and update the purge's limits, at most every WEIGH_S. The history archive
         has yet to copy the rows above the zxid `needed_above`."""
+        self._recorded = needed_above
         now = time.monotonic()
         if now < self._weigh_at:
             return
@@ -270,7 +276,7 @@ class LogKeeper:
 
     def can_shrink(self, upto: int) -> bool:
         """Whether `shrink` has work left."""
-        has_rows = self._excess > 0 and min(upto, self.log.end) > self.log.meta.purged_to
+        has_rows = self._excess > 0 and self._expendable(upto) > self.log.meta.purged_to
         return has_rows or self.pages.due > 0 or self._cuts_wal
 
     def shrink(self, upto: int, *, hurried: bool) -> bool:
@@ -285,7 +291,7 @@ class LogKeeper:
                 return True
         if now < self._retry_at:
             return False
-        if self._excess > 0 and self._give_up_rows(upto):
+        if self._excess > 0 and self._give_up_rows(self._expendable(upto)):
             return True
         is_pinned = log.wal_frames * self._frame_bytes > 2 * self._step
         if not self.pages.due or not (hurried or now >= self._release_at):
@@ -297,6 +303,12 @@ class LogKeeper:
         if not self.pages.due:
             self._cuts_wal, self._cut_at = True, 0.0
         return True
+
+    def _expendable(self, upto: int) -> int:
+        """Return the last zxid up to `upto` that may be purged for the log's share. A gap in the
+        history gains nothing if another program takes the space."""
+        is_spared = self.is_crowded and self.backlog_bytes <= SPARED_BYTES
+        return min(upto, self.log.end, self._recorded if is_spared else MAX_ZXID)
 
     def _give_up_rows(self, upto: int) -> bool:
         log, first = self.log, self.log.first()

@@ -38,11 +38,20 @@ _numbers = count(1)
 
 
 class Clock:
-    """The wall clock of this process while a test runs."""
+    """The time in this process while a test runs. The system's clock is wrong by `error_ms`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.ms = BEGIN_MS
+        self.error_ms = 0
+        boot_ns = time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         monkeypatch.setattr(time, "time_ns", lambda: self.ms * 1_000_000)
+        monkeypatch.setattr(
+            time, "clock_gettime_ns", lambda _: (self.ms - self.error_ms) * 1_000_000 - boot_ns
+        )
+
+    def step(self, error_ms: int) -> None:
+        """Set the system's clock to the true time plus an error."""
+        self.ms, self.error_ms = self.ms - self.error_ms + error_ms, error_ms
 
 
 @dataclass(frozen=True, eq=False)

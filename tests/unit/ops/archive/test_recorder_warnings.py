@@ -9,6 +9,7 @@ import pytest
 from machines import EMPTY, Clock, Machine
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.ops.archive import recording, server
 from zkd.server.admin.history import Recorder
 from zkd.storage.txnlog.log import LogWriter
@@ -103,3 +104,22 @@ def test_writes_during_a_snapshot_are_a_gap_only_if_purged(recorded, monkeypatch
     monkeypatch.setattr(recording, "needs_snapshot", lambda *_: True)
     assert list(recorded.work()) == ["history.short"] * is_purged
     assert recorded.log.info.call_args.kwargs["zxid"] == "0x5"
+
+
+def test_the_log_is_kept_while_the_history_cannot_be_written(recorded, monkeypatch):
+    recorder = recorded.recorder
+    recorded.machine.write(recorded.clock)
+    recorder.committed, recorder._segment_at = recorded.machine.version.zxid, 0.0
+    monkeypatch.setattr(recording, "record", Mock(side_effect=OSError("the disk is full")))
+    monkeypatch.setattr(recorder, "_rest", Mock(side_effect=[True, True, False]))
+    recorder.run()
+    assert recorded.log.error.call_args.args == ("history.failed",)
+    assert recorder.needed_above == 2
+
+
+def test_a_join_that_keeps_failing_is_logged_once(recorded, monkeypatch):
+    refusal = Mock(side_effect=OperatorError("cannot be removed"))
+    monkeypatch.setattr(recorded.recorder._merger, "steps", refusal)
+    recorded.work()
+    assert list(recorded.work()) == ["history.not_joined"]
+    assert recorded.log.warning.call_count == 1

@@ -37,7 +37,8 @@ def timeline(names: list[str]) -> Timeline:
 
 def test_every_moment_of_a_week_stays_and_then_days_and_weeks() -> None:
     names = life(A, range(1, 2401), list(range(0, 2401, 24)))
-    gone = {file.name for file in expired([timeline(names)], [], Rule(93 * DAY + HOUR, 0, 14, 8))}
+    rule = Rule(93 * DAY + HOUR, 0, 14, 8, 100 * DAY)
+    gone = {file.name for file in expired([timeline(names)], [], rule)}
     *old, week = timeline([name for name in names if name not in gone]).restorable()
     assert (week.first_ms, week.last_ms) == (93 * DAY, 100 * DAY)
     assert [span.first_ms // DAY for span in old] == [52, 59, 66, 73, 80, *range(87, 93)]
@@ -48,7 +49,7 @@ def test_no_kept_moment_loses_a_file_wherever_the_removal_stops(seed: int) -> No
     chance = random.Random(seed)
     names = life(A, range(1, 200), [0, *chance.sample(range(1, 200), chance.randrange(9))])
     horizon = chance.randrange(220)
-    rule = Rule(horizon * HOUR, *(chance.randrange(3) for _ in range(3)))
+    rule = Rule(horizon * HOUR, *(chance.randrange(3) for _ in range(3)), 220 * HOUR)
     for file in expired([timeline(names)], [], rule):
         names.remove(file.name)
         left = timeline(names)
@@ -72,7 +73,7 @@ def test_ended_timelines_are_thinned_and_a_living_members_is_left(
         state.record_timeline(A)
         state.record_timeline(C)
         catalog = Catalog(Destination(store, state))
-        list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0), 100 * DAY))
+        list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0, 100 * DAY)))
     left = {one.name: one for one in timelines(store)}
     assert (len(left[C].snapshots), len(left[C].files)) == (1, 26)
     assert (len(left[B].snapshots), len(left[B].files)) == ((1, 0) if removed else (2, 59))
