@@ -2,79 +2,43 @@
 
 from __future__ import annotations
 
-import random
-import tracemalloc
-from collections.abc import Iterator
-from contextlib import closing
+import os
+import time
+from contextlib import closing, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import apsw
 import pytest
 
-from tests.harness.variants import in_suite
-from tests.harness.wire import RAW_STAT
+from tests.unit.storage.page_copy_support import (
+    content,
+    copied,
+    findings_by_rows,
+    node,
+    nodes,
+    written,
+)
 from zkd.base.jute.txn import HEADER
+from zkd.base.system.files import open_descriptor
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.repair import check
 from zkd.storage.snapshots.snapshot import restore_tree
-from zkd.storage.treefile import schema, sums
-from zkd.storage.treefile.btree import REPORT_PAGES
+from zkd.storage.space.shrinking import FREE_BYTES_MIN
+from zkd.storage.treefile import copying, schema, sums, verification
 from zkd.storage.treefile.copying import as_generation, can_copy_pages, copy_pages, finish_copy
-from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.verification import verify_pages
 from zkd.storage.txnlog.log import LogReader, LogWriter
-from zkd.tree import acl
-from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings
 
 SECRET = b"secret"
-ACL = acl.encode([(1, "digest", "user:hash")])
-
-
-def node(path: str, data: bytes | None = b"", owner: int = 0, acl: bytes | None = None) -> NodeRow:
-    return path, data, RAW_STAT.pack(5, 6, 7, 8, 1, 0, 0, owner, 0, 0, 9), acl
-
-
-def nodes() -> Iterator[NodeRow]:
-    yield from (node("/", b"root"), node("/a", None), node("/é", b"value", acl=ACL))
-    yield from (node("/session", owner=17), node("/container", owner=CONTAINER_OWNER))
-    yield from (node("/ttl", owner=ttl_owner(5)), node("/" + "long" * 400, b"x" * 9000))
-    for number in range(100):
-        yield node(f"/{'aé'[number % 2]}/{number * 37 % 100:040}", b"%d" % number)
-
-
-def written(folder: Path, rows: Iterator[NodeRow]) -> Path:
-    writer = GenerationWriter(folder, 1, bytes(16), TreeSettings())
-    writer.nodes(rows)
-    writer.sessions([(17, 4000), (1 << 60, 4000), (-5 << 56, 4000)])
-    writer.finish(9)
-    return writer.path
 
 
 @pytest.fixture
 def tree(tmp_path: Path) -> Path:
     return written(tmp_path, nodes())
-
-
-def copied(tree: Path) -> Path | None:
-    copy = tree.with_name("copy")
-    with closing(TreeReader(tree)) as reader:
-        assert can_copy_pages(reader)
-        verified = copy_pages(reader, copy, lambda db: None)
-    assert copy.exists() == (verified is not None)
-    return copy if verified else None
-
-
-def content(path: Path) -> object:
-    with closing(TreeReader(path)) as tree:
-        return list(tree.nodes()), tree.sessions(), tree.specials(), tree.zxid, tree.digest
-
-
-def findings_by_rows(path: Path) -> list[check.FileFinding]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(check, "verify_pages", lambda *_: None)
-        return check.check_tree_file(path, None, TreeSettings())
 
 
 def test_a_copy_has_the_state_of_its_reader_and_needs_no_wal(tree: Path, tmp_path: Path) -> None:
@@ -84,28 +48,11 @@ def test_a_copy_has_the_state_of_its_reader_and_needs_no_wal(tree: Path, tmp_pat
         before = content(tree)
         with closing(TreeReader(tree)) as reader:
             db.execute("DELETE FROM node")
+            assert dict(copying.read_runs(reader))[0][18:20] == b"\1\1"  # "no WAL" in the header
             assert copy_pages(reader, tmp_path / "copy", lambda db: None)
     assert content(tmp_path / "copy") == before
     assert findings_by_rows(tmp_path / "copy") == []
     assert list(tmp_path.glob("copy?*")) == []
-
-
-def test_records_of_any_length_are_read(tmp_path: Path) -> None:
-    sizes = [*range(300), *range(3950, 4000), *range(8040, 8090), 100_000]
-    names = (node("/" + "n" * size) for size in range(980, 1010))
-    tree = written(tmp_path, iter([*names, *(node(f"/{n}", b"\xff" * n) for n in sizes)]))
-    copy = copied(tree)
-    assert copy
-    assert content(copy) == content(tree)
-
-
-@pytest.mark.suite("scale")
-def test_a_file_beyond_the_lock_page_at_one_gigabyte_is_copied(tmp_path: Path) -> None:
-    tree = written(tmp_path, (node(f"/{number}", bytes(1 << 20)) for number in range(1030)))
-    copy = copied(tree)
-    tree.unlink()
-    assert copy
-    copy.unlink()
 
 
 def test_deleted_data_is_not_copied(tree: Path) -> None:
@@ -153,6 +100,9 @@ def with_stat(name: str, at: int, byte: int) -> str:
         "DELETE FROM special WHERE path = '/ttl'",
         "INSERT INTO special SELECT path, owner FROM ephemeral; DELETE FROM ephemeral",
         "UPDATE session SET timeout = 1",
+        f"UPDATE session SET timeout = 'x', sum = {sums.session_sum(17, 'x')} WHERE id = 17",
+        "UPDATE ephemeral SET owner = owner || ' /a', path = 'session'",
+        "UPDATE ephemeral SET path = CAST(path AS BLOB)",
     ],
 )
 def test_a_wrong_row_is_not_copied(tree: Path, damage: str) -> None:
@@ -175,18 +125,6 @@ def test_a_wrong_index_or_structure_is_not_copied(tree: Path, damage: str) -> No
         raw[PAGE_BYTES] += 1
     tree.write_bytes(raw)
     assert copied(tree) is None
-
-
-@pytest.mark.parametrize("flips", [100, in_suite("faults", 1500)])
-def test_pages_pass_only_if_the_check_of_rows_finds_nothing(tree: Path, flips: int) -> None:
-    intact, chance = tree.read_bytes(), random.Random(flips)
-    heads = [page + at for page in range(0, len(intact), PAGE_BYTES) for at in range(20)]
-    used = [at for at, byte in enumerate(intact) if byte and byte not in b"x0"]
-    for _ in range(flips):
-        raw, at = bytearray(intact), chance.choice(chance.choice([heads, used]))
-        raw[at] ^= 1 << chance.randrange(8)
-        tree.write_bytes(raw)
-        assert not (verify_pages(tree) and findings_by_rows(tree)), (at, raw[at])
 
 
 @pytest.mark.parametrize(
@@ -222,11 +160,21 @@ def test_a_restored_copy_has_a_digest_and_nothing_of_the_other_server(
         assert {"log_dir", "based"}.isdisjoint(schema.read_meta(reader.db))
 
 
-def test_the_progress_of_a_copy_ends_at_its_znodes(tree: Path) -> None:
-    seen = []
+def test_reading_is_half_of_the_progress_which_ends_at_the_znodes(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def finish(path, edit, progress):
+        progress(1, 2)
+        return verify_pages(path)
+
+    seen, pages = [], tree.stat().st_size // PAGE_BYTES
+    monkeypatch.setattr(copying, "RUN_PAGES", pages - 3)
+    monkeypatch.setattr(copying, "finish_copy", finish)
     with closing(TreeReader(tree)) as reader:
         copy_pages(reader, tree.with_name("copy"), lambda db: None, lambda *at: seen.append(at))
-    assert seen[-1] == (reader.node_count, reader.node_count)
+    count = reader.node_count
+    steps = count * (pages - 3) // pages // 2, count // 2, count * 3 // 4, count
+    assert seen == [(done, count) for done in steps]
 
 
 def test_the_progress_of_a_log_counts_transactions_across_epochs(tmp_path: Path) -> None:
@@ -238,22 +186,206 @@ def test_the_progress_of_a_log_counts_transactions_across_epochs(tmp_path: Path)
     assert seen == [("log", 1, 2), ("log", 2, 2)]
 
 
-def test_progress_is_reported_while_free_pages_are_cut_off(tree: Path) -> None:
+def test_progress_is_reported_while_free_pages_are_cut_off(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(copying, "REPORT_PAGES", 4)
     with closing(apsw.Connection(str(tree))) as db:
-        schema.put_meta(db, {"x": bytes(3 * REPORT_PAGES * PAGE_BYTES)})
+        schema.put_meta(db, {"x": bytes(12 * PAGE_BYTES)})
         db.execute("DELETE FROM meta WHERE key = 'x'")
-    sizes: list[int] = []
-    assert finish_copy(tree, lambda db: None, lambda *_: sizes.append(tree.stat().st_size))
-    assert sum(size > sizes[-1] for size in sizes) >= 3
+    seen, pages = [], tree.stat().st_size // PAGE_BYTES
+    assert finish_copy(tree, lambda db: None, lambda *at: seen.append(at))
+    assert [at for at in seen if at[1] == pages] == [(0, pages)] * 3
 
 
-def test_a_copy_does_not_hold_all_ttl_znodes_in_memory(tmp_path: Path) -> None:
-    owners = ttl_owner(5), -5 << 56
-    tree = written(tmp_path, (node(f"/{n:0500}", owner=owners[n % 2]) for n in range(2000)))
-    with closing(apsw.Connection(str(tree))) as db, db:
-        tracemalloc.start()
-        try:
-            as_generation(2, bytes(16), TreeSettings())(db)
-            assert tracemalloc.get_traced_memory()[1] < 200_000
-        finally:
-            tracemalloc.stop()
+@pytest.mark.parametrize("wrong", [{"node_count": 7}, {"data_bytes": 7}, {"digest": 1}])
+def test_a_tree_with_wrong_totals_is_not_verified(tree: Path, wrong: dict[str, int]) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        schema.put_tree_meta(db, wrong)
+    assert verify_pages(tree) is None
+
+
+def test_a_verification_describes_the_tree_and_changes_nothing(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.execute("INSERT INTO meta VALUES('x', 'secret'); DELETE FROM meta WHERE key = 'x'")
+    before, verified = tree.read_bytes(), verify_pages(tree)
+    with closing(TreeReader(tree)) as reader:
+        assert verified[:3] == (9, len(list(reader.nodes())), reader.digest)
+    assert 10_600 < verified.longest < 10_800
+    assert tree.read_bytes() == before
+
+
+def test_a_verification_needs_little_memory_and_no_right_to_write(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def walk(db, file):
+        assert -db.pragma("cache_size") <= 1024
+        return real_walk(db, file)
+
+    def read_only(path, flags):
+        assert flags & os.O_ACCMODE == os.O_RDONLY
+        return open_descriptor(path, flags)
+
+    real_walk = verification._walk
+    monkeypatch.setattr(verification, "_walk", walk)
+    monkeypatch.setattr(verification, "open_descriptor", read_only)
+    assert verify_pages(tree)
+
+
+def test_long_queries_after_the_check_of_the_structure_are_not_ended(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(verification, "STEPS", 5)
+    assert verify_pages(tree)
+
+
+def test_a_root_page_that_is_no_number_is_damage(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.pragma("writable_schema", True)
+        db.execute("UPDATE sqlite_schema SET rootpage = CAST(rootpage AS BLOB)")
+    assert verify_pages(tree) is None
+
+
+def test_a_single_free_page_is_cut_off(tree: Path) -> None:
+    size = tree.stat().st_size
+    assert finish_copy(tree, lambda db: db.execute("CREATE TABLE x(a); DROP TABLE x"))
+    assert tree.stat().st_size == size
+
+
+def test_an_edit_does_not_hide_damaged_values(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        schema.put_meta(db, {"zxid": 10})
+    assert finish_copy(tree, as_generation(2, bytes(16), TreeSettings())) is None
+
+
+def test_a_copy_whose_free_pages_cannot_be_cut_off_is_refused(tree: Path) -> None:
+    with closing(apsw.Connection(str(tree))) as db:
+        db.execute("PRAGMA auto_vacuum = NONE; VACUUM")
+        schema.put_meta(db, {"x": SECRET * 2000})
+    assert not finish_copy(tree, lambda db: db.execute("DELETE FROM meta WHERE key = 'x'"))
+
+
+@pytest.mark.parametrize("error", [apsw.FullError, apsw.IOError])
+def test_an_error_of_the_disk_is_not_taken_for_damage(tree: Path, error: type[Exception]) -> None:
+    def edit(db: apsw.Connection) -> None:
+        raise error
+
+    with closing(TreeReader(tree)) as reader, pytest.raises(error):
+        copy_pages(reader, tree.with_name("copy"), edit)
+    assert not tree.with_name("copy").exists()
+
+
+def test_a_copy_is_edited_without_a_journal_or_syncs(tree: Path) -> None:
+    seen = []
+    finish_copy(tree, lambda db: seen.extend(map(db.pragma, ("journal_mode", "synchronous"))))
+    assert seen == ["off", 0]
+
+
+def test_pages_are_written_in_any_order_with_sqlites_mode_and_through_no_link(
+    tmp_path: Path,
+) -> None:
+    umask = os.umask(0)
+    try:
+        copying.write_runs(path := tmp_path / "copy", [(2, b"cd"), (0, b"ab")])
+    finally:
+        os.umask(umask)
+    (link := tmp_path / "link").symlink_to(path)
+    with pytest.raises(OSError, match="symbolic links"):
+        copying.write_runs(link, [])
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"abcd", 0o644)
+
+
+def test_pages_are_read_in_runs_and_leave_nothing_behind(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(copying, "RUN_PAGES", 8)
+    before, pages = apsw.vfs_names(), tree.stat().st_size // PAGE_BYTES
+    with closing(TreeReader(tree)) as reader:
+        sizes = [len(run) // PAGE_BYTES for _, run in copying.read_runs(reader)]
+    assert sum(sizes) == pages
+    assert 4 <= max(sizes) <= 10 < pages
+    assert apsw.vfs_names() == before
+
+
+def test_two_copies_that_start_together_get_their_own_pages(
+    tree: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def connect(*args, **options):
+        monkeypatch.undo()
+        started.append(next(other))
+        return apsw.Connection(*args, **options)
+
+    with closing(TreeReader(tree)) as reader:
+        alone, other, started = list(copying.read_runs(reader)), copying.read_runs(reader), []
+        monkeypatch.setattr(apsw, "Connection", connect)
+        assert list(copying.read_runs(reader)) == alone == [*started, *other]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_copied"),
+    [
+        ({}, True),
+        ({"free": FREE_BYTES_MIN + 100_001}, False),
+        ({"used": 1_600_001}, False),
+        ({"fuzzy_upto": 10}, False),
+        ({"format": 1}, False),
+    ],
+)
+def test_the_limits_of_a_file_that_is_copied_by_pages(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, change: dict[str, int], is_copied: bool
+) -> None:
+    """The file is at each limit: a sixteenth is free, and the znodes take a third."""
+    values = {"free": FREE_BYTES_MIN + 100_000, "used": 1_600_000, "fuzzy_upto": 9} | change
+    data_bytes = (1_600_000 - FREE_BYTES_MIN) // 3 - 150 * 100
+    with closing(apsw.Connection(str(tree))) as db:
+        schema.put_meta(db, change)
+        file = SimpleNamespace(
+            db=db, zxid=9, node_count=100, data_bytes=data_bytes, is_incremental=True, **values
+        )
+        monkeypatch.setattr(copying, "FreePages", lambda db: file)
+        assert can_copy_pages(file) == is_copied
+
+
+@pytest.mark.parametrize("has_digest", [False, True])
+def test_a_generation_is_finished_with_the_settings_of_its_server(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, has_digest: bool
+) -> None:
+    settings = TreeSettings(
+        digest_enabled=has_digest, emulate_353=True, extended_types_enabled=True
+    )
+    monkeypatch.setattr(copying, "sync_generation", (synced := []).append)
+    verified = finish_copy(tree, as_generation(2, bytes(16), settings))
+    copying.finish_generation(tree, verified, settings)
+    with closing(TreeReader(tree)) as reader:
+        assert (reader.digest, synced) == (verified.digest * has_digest, [tree])
+        assert 1 in [value for key, value in schema.read_meta(reader.db).items() if "emul" in key]
+
+
+@pytest.mark.parametrize("is_canceled", [False, True])
+def test_a_long_check_of_the_structure_reports_progress_and_can_be_canceled(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, is_canceled: bool
+) -> None:
+    """SQLite's check lasts until the walk has ended, and three more reports have come."""
+    reports, rounds = [], []
+
+    def goes_on() -> bool:
+        rounds.append(len(reports))
+        time.sleep(0.0001)
+        return len(rounds) < 20_000 and (is_canceled or len(reports) < 4)
+
+    def progress(done: int, total: int) -> None:
+        reports.append(done)
+        if is_canceled and len(reports) == 4:
+            raise InterruptedError
+
+    def opened(*args, **options) -> TreeReader:
+        (reader := TreeReader(*args, **options)).db.create_scalar_function("goes_on", goes_on)
+        return reader
+
+    loop = "WITH RECURSIVE c(x) AS (SELECT 'ok' UNION ALL SELECT x FROM c WHERE goes_on())"
+    monkeypatch.setattr(verification, "_STRUCTURE", loop + " SELECT DISTINCT x FROM c")
+    monkeypatch.setattr(verification, "STEPS", 50)
+    monkeypatch.setattr(verification, "TreeReader", opened)
+    with pytest.raises(InterruptedError) if is_canceled else nullcontext():
+        assert verify_pages(tree, progress)
+    assert 4 <= len(reports) < len(rounds) + 4 < 20_000
