@@ -31,16 +31,17 @@ def false_alarms(members: Members, out: Path, pending_s: float) -> list[str]:
     ensemble = members.ensemble
     with _prometheus(ensemble) as prometheus:
         _await_scrapes(prometheus)
+        members.stop_backup()
         first_zxid = _back_up_and_restore(ensemble)
         for _ in range(MOVES):
-            leader = _leader(ensemble)
+            leader = members.leader()
             zkd_process("leader", "move", leader % len(MEMBERS) + 1, ensemble.config(leader))
         _await_scrapes(prometheus)  # a restart resets the counters
-        members.restart(_leader(ensemble), last_release())
+        members.restart(members.leader(), last_release())
         for member in MEMBERS:
-            _leader(ensemble)
+            members.leader()
             members.restart(member)
-        _leader(ensemble)
+        members.leader()
         _await_scrapes(prometheus)
         deadline = time.monotonic() + pending_s
         while prometheus.query(ALERTS.format("pending")) and time.monotonic() < deadline:
@@ -57,23 +58,11 @@ def false_alarms(members: Members, out: Path, pending_s: float) -> list[str]:
 
 def _back_up_and_restore(ensemble: Secured) -> int:
     """Undo a write from a backup. Return the backup's zxid."""
-    config, backup = ensemble.config(1), ensemble.directory / "backup"
-    zxid = json.loads(zkd_process("backup", config, "--to", backup, "--json").stdout)["zxid"]
+    config, backup = ensemble.config(1), ensemble.directory / "continuous"
+    zxid = json.loads(zkd_process("backup", config, "--json").stdout)["zxid"]
     ensemble.run("shell", "set", f"{TOP}/registers/1", "mistake", user="app")
     zkd_process("restore", backup, config, "--path", f"{TOP}/registers")
     return int(str(zxid), 0)
-
-
-def _leader(ensemble: Secured) -> int:
-    """Wait until all members serve, and return the leader."""
-
-    def leader() -> int | None:
-        profile = ensemble.directory / "profile"
-        done = zkd_process("ensemble", "status", "--profile", profile, "--json", status=None)
-        members = [] if done.returncode else json.loads(done.stdout)["members"]
-        return next((member["id"] for member in members if member["mode"] == "leader"), None)
-
-    return until(leader, WITHIN_S, "not all members serve")
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -13,10 +14,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests.faults.nemesis.site import SMALL_MEMORY_MIB, SMALL_VOLUME_MIB
+from tests.faults.soak import past
 from tests.faults.soak.report import Figures, kind_of_file
+from tests.harness.commands import zkd_process
 from tests.harness.disks import Disk
 from tests.harness.process_tree import Group, die_with_parent, kill_tree, processes
 from tests.harness.secured import Secured
+from tests.harness.waiting import until
 
 MEMBERS = (1, 2, 3)
 SETTINGS = (
@@ -33,32 +37,41 @@ SETTINGS = (
 )
 """Caches and files have small limits, so that they are full before the half that is judged."""
 MB = 1 << 20
+PAST_DAYS = 7
+PAST_WRITES = 24
+"""The writes of the past in every two minutes. A week of them fits into the small history."""
 
 
 @contextmanager
-def running(out: Path, settings: Sequence[str]) -> Iterator[Members]:
-    """An ensemble of `zkd ensemble create` on small machines. The members end with this process.
-    Their logs stay in `out`; their data are removed."""
+def running(out: Path, settings: Sequence[str], python: Path) -> Iterator[Members]:
+    """An ensemble of `zkd ensemble create` on small machines, which is a week old. The members end
+    with this process. Their logs stay in `out`; their data are removed."""
     ensemble = Secured(out / "ensemble")
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, ensemble.directory, ignore_errors=True)
-        ensemble.create("--user", "app", *(f"--set={one}" for one in (*SETTINGS, *settings)))
-        members = Members(ensemble, out, stack)
+        backups = ensemble.directory / "continuous"
+        settings = (*SETTINGS, f"backup.to={backups}", *settings)
+        ensemble.create("--user", "app", *(f"--set={one}" for one in settings))
+        backups.mkdir()
+        members = Members(ensemble, out, stack, python)
         for member in MEMBERS:
             ensemble.install(member, "--start", "no")
             stack.enter_context(Disk(ensemble.data(member), SMALL_VOLUME_MIB, allocated=True))
             members.start(member)
+        members.grow_old()
         yield members
 
 
 class Members:
-    """The servers of an ensemble. `stack` stops them."""
+    """The servers of an ensemble. `stack` stops them. `python` runs member 1 and its backup."""
 
-    def __init__(self, ensemble: Secured, out: Path, stack: ExitStack) -> None:
+    def __init__(self, ensemble: Secured, out: Path, stack: ExitStack, python: Path) -> None:
+        self._python = python
         self.ensemble = ensemble
         self._out = out
         self._stack = stack
         self._servers: dict[int, subprocess.Popen[bytes]] = {}
+        self.backup: subprocess.Popen[bytes]
         self._groups = {member: stack.enter_context(Group()) for member in MEMBERS}
         for group in self._groups.values():
             group.limit(SMALL_MEMORY_MIB * MB)
@@ -71,7 +84,8 @@ class Members:
         """Start this checkout, or the sources of a `release`, which get a log of their own."""
         path = self._out / "release.log" if release else log_of(self._out, member)
         sources = {"PYTHONPATH": f"{release}:{release}/plugins"} if release else {}
-        serve = sys.executable, "-m", "zkd", "serve", str(self.ensemble.config(member))
+        python = self._python if member == 1 and not release else sys.executable
+        serve = python, "-P", "-m", "zkd", "serve", str(self.ensemble.config(member))
         with path.open("ab") as log:
             self._servers[member] = subprocess.Popen(
                 [*self._groups[member].prefix(), *serve],
@@ -84,6 +98,36 @@ class Members:
                 preexec_fn=die_with_parent,
             )
         self._stack.callback(_stop, self._servers[member])
+
+    def grow_old(self) -> None:
+        """Give the new members a past, and begin a continuous backup of the first one."""
+        self.leader()  # an election gives the data an epoch and an identity
+        for server in self._servers.values():
+            _stop(server)
+        past.live([self.ensemble.config(member) for member in MEMBERS], PAST_DAYS, PAST_WRITES)
+        for member in MEMBERS:
+            self.start(member)
+        self.leader()
+        follow = self._python, "-P", "-m", "zkd", "backup", "--follow", self.ensemble.config(1)
+        with (self._out / "backup.log").open("ab") as log:
+            self.backup = subprocess.Popen(
+                follow, stdout=log, stderr=log, start_new_session=True, preexec_fn=die_with_parent
+            )
+        self._stack.callback(self.stop_backup)
+
+    def stop_backup(self) -> None:
+        _stop(self.backup)
+
+    def leader(self) -> int:
+        """Wait until all members serve, and return the leader."""
+
+        def leader() -> int | None:
+            profile = self.ensemble.directory / "profile"
+            done = zkd_process("ensemble", "status", "--profile", profile, "--json", status=None)
+            members = [] if done.returncode else json.loads(done.stdout)["members"]
+            return next((member["id"] for member in members if member["mode"] == "leader"), None)
+
+        return until(leader, 120, "not all members serve")
 
     def restart(self, member: int, release: Path | None = None) -> None:
         _stop(self._servers[member])
@@ -106,9 +150,10 @@ def _stop(server: subprocess.Popen[bytes]) -> None:
 class Meter:
     """Reads the figures of the members' processes and files."""
 
-    def __init__(self, ensemble: Secured, pids: dict[int, int], out: Path) -> None:
-        self._ensemble = ensemble
-        self._pids = pids
+    def __init__(self, members: Members, out: Path) -> None:
+        self._ensemble = members.ensemble
+        self._pids = members.pids
+        self._backup = members.backup
         self._out = out
         self._known: dict[str, int] = {}
         """The ID of each process at the last reading."""
@@ -123,6 +168,8 @@ class Meter:
             for member, root in self._pids.items()
             for name, pid in processes(root).items()
         }
+        if self._backup.poll() is None:
+            found["1 backup"] = self._backup.pid
         for subject, pid in self._known.items():
             if found.get(subject) != pid:
                 self._restarts += 1
