@@ -85,11 +85,14 @@ class Clocks(Loopback):
 OPTIONAL = re.compile(
     r"""
       os\.(memfd_create|MFD_\w+|pidfd_\w+|P_PIDFD|PIDFD_\w+|RWF_\w+|copy_file_range|getrandom
-          |GRND_\w+|setns|unshare|CLONE_\w+|timerfd_\w+|TFD_\w+|statx)
+          |GRND_\w+|setns|unshare|CLONE_\w+|timerfd_\w+|TFD_\w+|statx|O_PATH|O_TMPFILE|SEEK_(DATA|HOLE))
+    | time\.CLOCK_(BOOTTIME|TAI)
+    | resource\.prlimit
     | signal\.pidfd_send_signal
     | select\.EPOLLEXCLUSIVE
-    | fcntl\.(F_\w+_SEALS|F_SEAL_\w+)
-    | mmap\.MADV_FREE
+    | fcntl\.(F_\w+_SEALS|F_SEAL_\w+|F_OFD_\w+|F_[GS]ETPIPE_SZ)
+    | mmap\.MADV_(FREE|(NO)?HUGEPAGE)
+    | socket\.(IP_BIND_ADDRESS_NO_PORT|MSG_FASTOPEN|TCP_FASTOPEN|TCP_USER_TIMEOUT)
     | socket\.(IPPROTO_MPTCP|IPV6_DONTFRAG|IPV6_(RECV)?PATHMTU|SO_INCOMING_CPU|TCP_NOTSENT_LOWAT)
     """,
     re.VERBOSE,
@@ -97,14 +100,14 @@ OPTIONAL = re.compile(
 """Names of the standard library that some builds of Python on Linux lack.
 
 CPython leaves out what the C library or the kernel headers of its build machine do not have, and
-portable builds (conda-forge, uv) are made on old systems. The list has what conda-forge's 3.11
-lacks beside Debian 12's, without Bluetooth and CAN, and the conditional names of later Pythons.
+portable builds (conda-forge, uv) are made on old systems. The list has what conda-forge's 3.12.3
+lacks beside Debian 12's, without rare socket families, and the conditional names of later Pythons.
 """
 
 SITECUSTOMIZE = f"""
-import fcntl, mmap, os, re, select, signal, socket
+import fcntl, mmap, os, re, resource, select, signal, socket, time
 
-for module in (fcntl, mmap, os, select, signal, socket):
+for module in (fcntl, mmap, os, resource, select, signal, socket, time):
     for name in dir(module):
         if re.fullmatch({OPTIONAL.pattern!r}, module.__name__ + "." + name, re.VERBOSE):
             delattr(module, name)

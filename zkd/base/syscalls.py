@@ -1,4 +1,4 @@
-"""System calls that the module `os` lacks in some builds of Python.
+"""System calls and constants that the standard library lacks in some builds of Python.
 
 CPython offers a call only if the C library of its build machine has it. Portable builds, such as
 conda-forge's, are made on old systems and lack `os.memfd_create` and `os.pidfd_open` on every
@@ -13,6 +13,10 @@ import os
 import time
 from typing import Final
 
+CLOCK_BOOTTIME: Final = 7
+O_PATH: Final = 0o10000000
+O_TMPFILE: Final = 0o20000000 | os.O_DIRECTORY
+TCP_USER_TIMEOUT: Final = 18
 _MFD_CLOEXEC: Final = 1
 _RWF_NOWAIT: Final = 8
 _POLL_S: Final = 0.002

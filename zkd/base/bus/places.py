@@ -8,6 +8,8 @@ import socket
 from pathlib import Path
 from typing import Final
 
+from zkd.base import syscalls
+
 UNIX: Final = "unix"
 ZEROMQ: Final = "zeromq"
 TRANSPORTS: Final = (UNIX, ZEROMQ)
@@ -40,7 +42,7 @@ def reach(directory: Path) -> str:
     known = _descriptors.get(directory)
     try:
         if known is None or not os.path.samestat(os.fstat(known), directory.stat()):
-            opened = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+            opened = os.open(directory, syscalls.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
             if known is None:
                 known = _descriptors[directory] = opened
             else:

@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 
+from zkd.base import syscalls
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
 
@@ -86,7 +87,7 @@ def _scratch_file(folder: Path) -> Iterator[int]:
     removed last, because NFS and FUSE rename an open file instead of removing it."""
     with ExitStack() as cleanup:
         try:
-            descriptor = os.open(folder, os.O_TMPFILE | os.O_RDWR, 0o600)
+            descriptor = os.open(folder, syscalls.O_TMPFILE | os.O_RDWR, 0o600)
         except OSError:
             descriptor, name = tempfile.mkstemp(prefix=".zkd-probe-", dir=folder)
             cleanup.callback(os.unlink, name)

@@ -7,6 +7,7 @@ import math
 import time
 from typing import Final
 
+from zkd.base import syscalls
 from zkd.ops.archive.segment import now_ms
 
 STEP_MS: Final = 3600 * 1000
@@ -40,4 +41,4 @@ def expiry_ms() -> int:
 
 def steady_ms() -> int:
     """Return a time that never steps, and that includes suspensions of the machine."""
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
+    return time.clock_gettime_ns(syscalls.CLOCK_BOOTTIME) // 1_000_000

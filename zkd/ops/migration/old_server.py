@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from zkd.base import syscalls
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system.files import open_descriptor
 from zkd.config import Finding, Level
@@ -220,7 +221,7 @@ def _is_edited(server: OldServer, since: float) -> bool:
 def _started(pid: int) -> float:
     """Return the Unix time of a process's start, rounded up."""
     ticks = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
-    booted = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    booted = time.time() - time.clock_gettime(syscalls.CLOCK_BOOTTIME)
     return booted + ticks / os.sysconf("SC_CLK_TCK") + 1
 
 

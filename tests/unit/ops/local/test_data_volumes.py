@@ -53,7 +53,16 @@ def failing(number: int) -> Mock:
     return Mock(side_effect=OSError(number, os.strerror(number)))
 
 
-@pytest.mark.parametrize("unnamed_files", [os.O_TMPFILE, 0])
+def without_unnamed_files(real):
+    def refusing(path, flags, *more, **options):
+        if flags & os.O_TMPFILE == os.O_TMPFILE:
+            raise OSError(errno.EOPNOTSUPP, "not supported")
+        return real(path, flags, *more, **options)
+
+    return refusing
+
+
+@pytest.mark.parametrize("unnamed_files", [True, False])
 @pytest.mark.parametrize(
     ("call", "number", "feature"),
     [
@@ -66,7 +75,8 @@ def failing(number: int) -> Mock:
 def test_a_missing_feature_is_named(volume, monkeypatch, unnamed_files, call, number, feature):
     config = configured(volume)
     monkeypatch.setattr(call, failing(number))
-    monkeypatch.setattr(os, "O_TMPFILE", unnamed_files)
+    if not unnamed_files:
+        monkeypatch.setattr(os, "open", without_unnamed_files(os.open))
     assert checked(config) == [(Level.ERROR, "unsuitable_file_system")]
     with raises("unsuitable_file_system", feature, str(config.data_dir)):
         data_folders.prepare(config)

@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+from zkd.base import syscalls
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import ROOT
@@ -32,7 +33,7 @@ def pinned(path: Path) -> Iterator[Path]:
         while names:
             name = names.pop(0)
             try:
-                descriptor = os.open(place / name, os.O_PATH | os.O_NOFOLLOW)
+                descriptor = os.open(place / name, syscalls.O_PATH | os.O_NOFOLLOW)
             except OSError as error:
                 raise OSError(error.errno, error.strerror, str(path)) from None
             opened.callback(os.close, descriptor)

@@ -21,6 +21,7 @@ from typing import Any, Protocol
 
 import uvloop
 
+from zkd.base import syscalls
 from zkd.base.system import lookups, network
 from zkd.base.system.network import SocketAddress, show
 from zkd.base.units import WAIT_MAX_S
@@ -68,7 +69,7 @@ class SocketOptions:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, probe_s)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, probe_s)
             limit_ms = max(1, round(min(self.dead_after_s, WAIT_MAX_S) * 1000))
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+            sock.setsockopt(socket.IPPROTO_TCP, syscalls.TCP_USER_TIMEOUT, limit_ms)
 
 
 class SendTimeout:
@@ -85,7 +86,7 @@ class SendTimeout:
         if sock is None:
             return
         if self._resumption is None:
-            self._limit_ms = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+            self._limit_ms = sock.getsockopt(socket.IPPROTO_TCP, syscalls.TCP_USER_TIMEOUT)
         else:
             self._resumption.cancel()
         self._set(sock, 0)
@@ -95,7 +96,7 @@ class SendTimeout:
     @staticmethod
     def _set(sock: socket.socket, limit_ms: int) -> None:
         if sock.fileno() >= 0:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+            sock.setsockopt(socket.IPPROTO_TCP, syscalls.TCP_USER_TIMEOUT, limit_ms)
 
 
 class Exchange(Protocol):
