@@ -107,6 +107,12 @@ def test_a_slow_neighbor_does_not_get_the_archives():
     assert volume.lost <= attempts * 2 * (WORKING_MIN + PROMISED)
 
 
+def test_a_neighbor_that_grows_like_a_log_leaves_the_last_day_for_hours():
+    volume = Volume(free=300 * MIB, spare=100 * MIB)
+    volume.run(6 * 3600, writes=100, neighbor=500_000)
+    assert volume.precious > PRECIOUS - WORKING_MIN
+
+
 def test_a_server_that_starts_on_a_full_volume_does_not_feed_a_neighbor():
     volume = Volume(free=0)
     volume.run(PAUSE_S - 1, writes=10_000, neighbor=ALL)
@@ -135,9 +141,23 @@ def test_writes_resume_at_once_when_the_neighbor_returns_some_space():
 def test_a_growing_tree_gets_all_archives_and_the_precious_ones_last():
     volume = Volume()
     while volume.precious:
-        volume.run(STEP_S, writes=20 * MIB)
+        volume.run(STEP_S, writes=10 * MIB)
         assert volume.precious == PRECIOUS or not volume.spare
-    assert (volume.waited_s, volume.free >= RESERVE - 20 * MIB) == (0, True)
+    assert volume.waited_s == 0
+
+
+def test_fast_writes_take_precious_files_only_for_what_they_need():
+    volume = Volume(free=100 * MIB, spare=0)
+    volume.run(10, writes=8 * MIB)
+    assert (volume.precious, volume.waited_s) == (PRECIOUS, 0)
+
+
+def test_a_write_that_keeps_waiting_gets_more_space():
+    volume = Volume(free=20 * MIB, spare=0)
+    while not volume.written:
+        volume.run(STEP_S, writes=100 * MIB)
+        assert volume.waited_s < 30
+    assert PRECIOUS - volume.precious < 100 * MIB
 
 
 def test_an_order_restores_the_reserve_and_no_more():

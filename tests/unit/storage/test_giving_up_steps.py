@@ -15,7 +15,9 @@ from zkd.storage.space.giving_up import (
     PAUSE_MAX_S,
     PAUSE_S,
     RECENT_S,
+    WAIT_BYTES_S,
     WITNESS,
+    WORKING_LEAST,
     WORKING_MIN,
     VolumeMemory,
     VolumeReading,
@@ -25,6 +27,7 @@ from zkd.storage.space.giving_up import (
 RESERVE, NOISE, FOREIGN = 256 * MIB, 4 * MIB, 900 * MIB
 LACK = WORKING_MIN - WITNESS
 """What a server with few writes lacks, if only WITNESS is free."""
+NEED = WORKING_LEAST - WITNESS
 
 
 class Volume:
@@ -36,33 +39,62 @@ class Volume:
         self.first = self.deleted(**first)
 
     def deleted(self, after_s=0.0, grown=0, **values):
-        """Return the bytes to delete for a waiting server. `values` hold for this reading."""
+        """Return the bytes to delete after a small write. `values` hold for this reading."""
         now, foreign = self.reading.now + after_s, self.reading.foreign + grown
         self.reading = self.reading._replace(now=now, foreign=foreign)
-        self.decision = decide(self.reading._replace(**{"is_waiting": True} | values), self.memory)
+        self.decision = decide(self.reading._replace(**{"written": 1} | values), self.memory)
         self.memory = self.decision.memory
         return self.decision.spare + self.decision.precious
 
     def holds_for(self, seconds, **values):
         """Whether deletions resume after exactly this time."""
-        return not self.deleted(seconds - 1, **values) and self.deleted(1, **values) == LACK
+        return not self.deleted(seconds - 1, **values) and self.deleted(1, **values) > 0
 
 
 def idle(**values):
-    return Volume(is_waiting=False, **values)
+    return Volume(**{"written": 0} | values)
 
 
 def test_a_server_gets_working_space_only_if_it_writes_or_waits():
-    assert (idle().first, idle(written=1).first, Volume().first) == (0, LACK, LACK)
+    assert (idle().first, Volume().first, idle(is_waiting=True).first) == (0, LACK, LACK)
     assert idle(working=-MIB).first == 0
     assert Volume(working=WORKING_MIN + 1).first == 0
+
+
+def test_precious_files_go_only_for_the_space_without_which_writes_stop():
+    assert Volume(spare=0, precious=RESERVE, written=MIB).first == 8 * MIB - WITNESS
+    assert Volume(spare=0, precious=RESERVE, written=RESERVE).first == LACK
+    assert Volume(spare=0, precious=RESERVE, written=MIB, reserve=2 * MIB).first == MIB
+    assert Volume(spare=RESERVE, precious=RESERVE).decision.precious == 0
+
+
+@pytest.mark.parametrize(("more", "is_ordered", "taken"), [(0, 0, 0), (1, 0, 8), (0, 1, 7)])
+def test_precious_files_stay_if_all_of_them_yield_no_space(more, is_ordered, taken):
+    volume = Volume(working=-10, spare=3, precious=7 + more, is_ordered=is_ordered)
+    assert volume.decision[:2] == (3, taken)
+
+
+def test_the_need_grows_while_a_write_waits_and_no_other_program_is_suspected():
+    values = {"spare": 0, "precious": RESERVE, "is_waiting": True}
+    volume, grown = Volume(**values), WAIT_BYTES_S * RECENT_S
+    assert volume.first == NEED
+    assert abs(volume.deleted(30, **values) - NEED - grown * (1 - math.e**-0.5)) < 2
+    assert volume.deleted(30, spare=0, precious=RESERVE) == NEED
+    assert abs(volume.deleted(**values) - NEED - grown * (math.e**-0.5 - 1 / math.e)) < 2
+    assert Volume(free=0, **values).deleted(PAUSE_S - 1, free=0, **values) == 0
+
+
+def test_a_probe_after_a_loss_is_small():
+    (volume := Volume()).deleted(grown=LACK)
+    volume.deleted(PAUSE_S - 1, is_waiting=True)
+    assert volume.deleted(1) == volume.deleted(is_waiting=True) == NEED
 
 
 def test_an_order_makes_the_reserve_whole_even_beside_another_program():
     assert idle(is_ordered=True, free=0).first == RESERVE - WITNESS
 
 
-@pytest.mark.parametrize(("precious", "taken"), [(100 * MIB, LACK - 5), (7, 7)])
+@pytest.mark.parametrize(("precious", "taken"), [(100 * MIB, NEED - 5), (7, 7)])
 def test_precious_files_make_up_for_what_the_spare_ones_lack(precious, taken):
     assert Volume(spare=5, precious=precious).decision[:2] == (5, taken)
 
@@ -75,7 +107,7 @@ def test_the_working_space_follows_the_recent_writes_up_to_the_reserve(first, gr
     volume = Volume(written=10 * MIB, **first)
     assert volume.deleted(grown=grown, written=10 * MIB) == 160 * MIB - WITNESS
     for minutes in (1, 2):
-        assert abs(volume.deleted(RECENT_S) + WITNESS - 160 * MIB / math.e**minutes) < 2
+        assert abs(volume.deleted(RECENT_S) + WITNESS - 160 * MIB / math.e**minutes) < 20
     assert volume.deleted(written=RESERVE) == RESERVE - WITNESS
 
 
@@ -90,7 +122,7 @@ def test_another_program_is_suspected_once_it_has_grown_beyond_the_noise(reserve
 
 @pytest.mark.parametrize("start", [{"working": RESERVE}, {"grown": -2 * NOISE}])
 def test_growth_is_measured_from_a_whole_reserve_or_from_returned_space(start):
-    (volume := idle()).deleted(is_waiting=False, **start)
+    (volume := idle()).deleted(written=0, **start)
     assert not volume.deleted(grown=NOISE + 1)
 
 
@@ -143,8 +175,8 @@ def test_freed_space_is_lost_once_half_of_it_is_taken(after_a_pause, less, pause
     """What another program has taken before the first deletion does not count."""
     volume = Volume() if after_a_pause else idle()
     volume.deleted(grown=LACK)
-    assert volume.deleted(PAUSE_S, spare=MIB, precious=100 * MIB) == LACK
-    volume.deleted()
-    volume.deleted(grown=LACK // 2)
-    volume.deleted(grown=LACK // 2 - less)
+    freed = volume.deleted(PAUSE_S, spare=MIB, precious=100 * MIB, working=-5 * MIB)
+    freed += volume.deleted(working=-5 * MIB)
+    volume.deleted(grown=NOISE + 1)
+    volume.deleted(grown=freed // 2 - NOISE - 1 - less)
     assert volume.holds_for(pause_s * (2 if after_a_pause and not less else 1))

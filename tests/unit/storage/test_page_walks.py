@@ -13,6 +13,7 @@ import pytest
 
 from zkd.storage import treefile
 from zkd.storage.treefile import btree
+from zkd.storage.treefile.page_format import cell_end, cell_pointer, is_leaf, short_at
 
 if not btree.__file__.endswith(".py"):  # a compiled module accepts no stand-ins
     SOURCE = spec_from_file_location("plain_btree", Path(treefile.__file__).with_name("btree.py"))
@@ -115,15 +116,11 @@ def with_deleted(secret, seed):
 
 @pytest.mark.parametrize("seed", range(2))
 def test_files_that_differ_only_in_deleted_data_are_equal_after_a_wipe(seed):
-    """The exception is a page's fragments, whose total size is in its header."""
     one, other = with_deleted(b"y", seed), with_deleted(b"z", seed)
     rows, unchanged = walk(*one)
     assert unchanged == one[0] != other[0]
     (seen, wiped), (_, twin) = walk(*one, wipes=True), walk(*other, wipes=True)
-    for start in range(0, len(wiped), PAGE):
-        head = start or 100
-        fragments = wiped[head + 7] if wiped[head] in (2, 5, 10, 13) else 0
-        assert sum(wiped[at] != twin[at] for at in range(start, start + PAGE)) <= fragments
+    assert wiped == twin
     assert walk(wiped, *one[1:])[0] == seen == rows
     with closing(apsw.Connection(":memory:")) as db:
         db.deserialize("main", wiped)
@@ -245,3 +242,19 @@ def test_a_fingerprint_depends_on_each_bit_the_length_and_the_seed_but_not_the_s
     assert len(set(hashes)) == len(hashes)
     assert all(0 <= one < 1 << 62 for one in hashes)
     assert [hashed(value, 0, b"abc", b"\xff") for value in values] == hashes[::2]
+
+
+def test_the_cells_of_a_page_leave_only_the_bytes_that_sqlite_calls_unused():
+    with closing(apsw.Connection(":memory:")) as db:
+        db.execute(f"PRAGMA page_size = {PAGE}; CREATE TABLE t(a); CREATE INDEX i ON t(a)")
+        db.executemany("INSERT INTO t VALUES(?)", [(bytes(size),) for size in range(4, 1200, 7)])
+        content, kinds = db.serialize("main"), set()
+        sql = "SELECT pageno, ncell, unused FROM dbstat WHERE pageno > 1 AND pagetype <> 'overflow'"
+        for number, count, unused in db.execute(sql):
+            page = content[(number - 1) * PAGE : number * PAGE]
+            kinds.add(kind := page[0])
+            pointers = [cell_pointer(is_leaf(kind), cell) for cell in range(count + 1)]
+            cells = [short_at(page, pointer) for pointer in pointers[:-1]]
+            used = sum(cell_end(page, cell, kind, PAGE) - cell for cell in cells)
+            assert pointers[-1] + used + unused == PAGE
+    assert len(kinds) == 4

@@ -166,12 +166,18 @@ def test_a_small_and_mostly_free_file_shrinks_in_one_step(file, monkeypatch, lon
     file.assert_shrunk_by(size)
 
 
-@pytest.mark.parametrize("is_full", [False, True])
-def test_a_compact_copy_replaces_that_of_a_crash_and_is_not_synced(file, monkeypatch, is_full):
+@pytest.mark.parametrize("error", [None, apsw.FullError, apsw.CantOpenError, OSError])
+def test_a_compact_copy_replaces_that_of_a_crash_and_is_not_synced(file, monkeypatch, error):
+    """If the copy fails, steps do the work, and the next copy waits for a period."""
     monkeypatch.setattr(shrinking, "SHORT_LIST_BYTES", 0)
-    pages, file.errors = file.make(), {"VACUUM": apsw.FullError} if is_full else {}
+    pages, file.errors = file.make(), {"VACUUM": error} if error else {}
     file.db.pragma("synchronous", "normal")
     file.path.with_name(".file.db.compact").write_bytes(b"left by a crash")
-    pages.release(0, 0.0, LARGE)
-    file.assert_shrunk_by(0 if is_full else FREE)
+    file.due()
+    pages.release(4 * BATCH, 1.0, LARGE)
+    file.assert_shrunk_by(BATCH if error else FREE)
     assert (file.seen, file.db.pragma("synchronous")) == ([0], 1)
+    file.errors = {}
+    for file.now, size in [(UNUSED_S - 1, 2 * BATCH), (UNUSED_S, FREE)] if error else []:
+        pages.release(4 * BATCH, 1.0, LARGE)
+        file.assert_shrunk_by(size)

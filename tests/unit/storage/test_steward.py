@@ -398,6 +398,8 @@ def test_archives_go_only_for_the_servers_writes(server, need):
 
 def test_appends_and_copies_add_up_to_the_working_space_that_is_freed(server):
     fill(server)
+    server.history.has(spare=9)
+    server.snapshots.has(spare=11)
     server.snapshots.bytes[3] = MIB
     server.measure(appended=2 * MIB)
     assert server.free() == (8 * 3 - 10) * MIB

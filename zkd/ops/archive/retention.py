@@ -88,9 +88,7 @@ def superfluous(
             timelines[file.timeline].append(file)
     for files in timelines.values():
         files.sort(key=_place)
-    times = {
-        name: plausible_times([*map(_time_ms, files)], now_ms) for name, files in timelines.items()
-    }
+    times = {name: _times(files, name == present, now_ms) for name, files in timelines.items()}
     gone: list[SnapshotFile | SegmentFile] = []
     kept: list[SnapshotFile | SegmentFile] = []
     for name in sorted(timelines, key=lambda name: (name == present, times[name][-1:])):
@@ -113,6 +111,14 @@ def superfluous(
         and file.timeline != present
         and all(other.name in removed for other in timelines[file.timeline])
     ]
+
+
+def _times(files: Sequence[SnapshotFile | SegmentFile], is_present: bool, now_ms: int) -> list[int]:
+    """Return the plausible times of a timeline's files. Another timeline than the present one has
+    ended with its last file that is not dated in the future."""
+    times = [*map(_time_ms, files)]
+    past = (time_ms for time_ms in times if time_ms <= now_ms)
+    return plausible_times(times, now_ms if is_present else max(past, default=now_ms))
 
 
 def _expired(

@@ -117,9 +117,11 @@ class _History(_Folder):
 
     def _classify(self) -> tuple[list[str], list[str]]:
         segments = [file for name in self._sizes if isinstance(file := parse(name), SegmentFile)]
-        present = max(segments, key=lambda file: file.last_ms).timeline if segments else ""
+        now_ms = expiry_ms()
+        segments.sort(key=lambda file: (file.last_ms <= now_ms, file.last_ms))
+        present = segments[-1].timeline if segments else ""
         spare, every = (
-            superfluous(self._sizes, present, limits, expiry_ms())
+            superfluous(self._sizes, present, limits, now_ms)
             for limits in (HistoryLimits(PRECIOUS_MS, UNLIMITED), HistoryLimits(PRECIOUS_MS, 0))
         )
         return spare, every[len(spare) :]

@@ -41,6 +41,7 @@ class Catalog(Store):
         self.listed_at = time.monotonic()
         self.bytes_put = 0
         listed = destination.names()
+        self.listed = len(listed)
         self._names = {name for name in listed if parse(name) is not None}
         self.own = self._state.timelines()
         """The names of this server's timelines."""

@@ -53,6 +53,8 @@ from zkd.storage.txnlog.damage import LogDamage
 from zkd.storage.txnlog.log import MAX_ZXID, count_between
 
 LIST_EVERY_S: Final = 600
+LISTED_FILES: Final = 10_000
+"""A destination is listed again after LIST_EVERY_S for each LISTED_FILES that it has."""
 MANIFEST_EVERY_S: Final = 10
 IDLE_MANIFEST_EVERY_S: Final = 60
 """How often a continuous backup writes the manifest: with new transactions, and without."""
@@ -142,7 +144,7 @@ class Sender:
         if was_sending and not (self.is_sending_snapshot or arrived):
             self._destination.state.empty_scratch()
             catalog = catalog if self._destination.spools else None  # removes a partial file
-        if catalog is None or begun - catalog.listed_at > LIST_EVERY_S or catalog.is_stale():
+        if catalog is None or begun > _listing_due(catalog) or catalog.is_stale():
             catalog = Catalog(self._destination, is_shared=self.is_sending_snapshot)
             self._place = None
         catalog.bytes_put = 0
@@ -516,6 +518,11 @@ class Sender:
             config.backup_keep_weekly,
             present_ms,
         )
+
+
+def _listing_due(catalog: Catalog) -> float:
+    """Return the monotonic time at which a destination is listed again."""
+    return catalog.listed_at + LIST_EVERY_S * max(1, catalog.listed / LISTED_FILES)
 
 
 def _reaches(stored: Timeline, zxid: int) -> bool:

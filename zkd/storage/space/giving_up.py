@@ -9,6 +9,7 @@ snapshot.keep.*) depends on the size of a volume, and never on what is free at o
     2. Nothing is deleted unless the server writes, waits to write, or was ordered to purge.
     3. Nothing is deleted while another program may take the space, unless that was ordered.
     4. The last day of history and manual snapshots go only after all other archives.
+    5. They go only for the space without which writes would stop, and only if that yields space.
 
 Another program is suspected from the moment at which its files grow into the reserve. The suspicion
 ends when some space has stayed free for CALM_S, because a runaway program would have taken it. If
@@ -23,10 +24,14 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 MIB: Final = 1 << 20
+WORKING_LEAST: Final = 6 * MIB
 WORKING_MIN: Final = 16 * MIB
 WRITE_FACTOR: Final = 8
-"""A server that writes needs WRITE_FACTOR times the bytes of its recent writes as working space,
-and at least WORKING_MIN."""
+"""A server that writes wants WRITE_FACTOR times the bytes of its recent writes as working space,
+and at least WORKING_MIN. It needs between WORKING_LEAST and WORKING_MIN, with which writes slow
+down but continue."""
+WAIT_BYTES_S: Final = 5 * MIB
+"""While a write waits, the need grows by this much for each recent second of waiting."""
 RECENT_S: Final = 60.0
 """The time in which a write loses 63% of its weight among the recent writes."""
 WITNESS: Final = MIB
@@ -69,6 +74,8 @@ class VolumeMemory:
     """The time of the previous reading."""
     recent: float = 0.0
     """The bytes of the server's recent writes."""
+    waited_s: float = 0.0
+    """The recent time in which a write has waited, and archives were available."""
     foreign: int | None = None
     """The size of other programs' files, from which their growth is measured."""
     calm_since: float | None = None
@@ -86,7 +93,7 @@ class VolumeMemory:
     @property
     def is_holding(self) -> bool:
         """Whether the archives are not available to the tree and the log."""
-        return self.is_robbed or self.calm_since is not None
+        return self.calm_since is not None
 
 
 class Deletions(NamedTuple):
@@ -100,36 +107,52 @@ class Deletions(NamedTuple):
 def decide(reading: VolumeReading, memory: VolumeMemory) -> Deletions:
     """Decide on one reading of a volume."""
     memory = _observed(reading, memory)
-    target = reading.working  # which is negative if the server has promised more than it has
-    if reading.is_ordered:
-        target = reading.reserve
-    elif (reading.written or reading.is_waiting) and not memory.is_holding:
-        target = min(reading.reserve, max(WORKING_MIN, int(WRITE_FACTOR * memory.recent)))
-    wanted = max(0, target - reading.working)
+    wanted, needed = (max(0, one - reading.working) for one in _targets(reading, memory))
     spare = min(wanted, reading.spare)
-    precious = min(wanted - spare, reading.precious)
+    precious = min(max(0, needed - spare), reading.precious)
+    if reading.working + spare + precious <= 0 and not reading.is_ordered:
+        precious = 0  # the server has promised more than it can free
 
     assert spare + precious <= max(0, reading.reserve - reading.working)
     assert not spare + precious or reading.is_ordered or reading.written or reading.is_waiting
     assert not spare + precious or reading.is_ordered or not memory.is_holding
     assert not precious or spare == reading.spare
+    assert not precious or reading.is_ordered or reading.is_waiting or reading.working < WORKING_MIN
     return Deletions(spare, precious, replace(memory, freed=memory.freed + spare + precious))
+
+
+def _targets(reading: VolumeReading, memory: VolumeMemory) -> tuple[int, int]:
+    """Return the working space for which spare files are deleted, and that for precious ones."""
+    if reading.is_ordered:
+        return reading.reserve, reading.reserve
+    if memory.is_holding or not (reading.written or reading.is_waiting):
+        return reading.working, reading.working
+    for_writes = int(WRITE_FACTOR * memory.recent)
+    needed = min(max(for_writes, WORKING_LEAST), WORKING_MIN)
+    if reading.is_waiting:
+        needed += int(WAIT_BYTES_S * memory.waited_s)
+    was_robbed = memory.pause_s > PAUSE_S
+    wanted = needed if was_robbed else max(needed, for_writes, WORKING_MIN)
+    return min(wanted, reading.reserve), min(needed, reading.reserve)
 
 
 def _observed(reading: VolumeReading, memory: VolumeMemory) -> VolumeMemory:
     """Return the memory with what a reading shows of other programs and of the server's writes."""
     now, foreign = reading.now, reading.foreign
-    recent = memory.recent * math.exp((memory.at - now) / RECENT_S) + reading.written
+    weight = math.exp((memory.at - now) / RECENT_S)
+    recent, waited_s = memory.recent * weight + reading.written, memory.waited_s * weight
+    if reading.is_waiting and not memory.is_holding:
+        waited_s += RECENT_S * (1 - weight)
     if reading.working >= reading.reserve:
-        return VolumeMemory(now, recent, foreign)
+        return VolumeMemory(now, recent, foreign=foreign)
     is_starved = reading.free < WITNESS
     if memory.foreign is None:  # nothing is known about who has filled the volume
-        return VolumeMemory(now, recent, foreign, now if is_starved else None, now + PAUSE_S)
+        return VolumeMemory(now, recent, 0.0, foreign, now if is_starved else None, now + PAUSE_S)
     noise = min(NOISE_MAX, max(WITNESS, reading.reserve // NOISE_SHARE))
     growth = foreign - memory.foreign
     if growth < -noise:  # another program has returned space
-        return VolumeMemory(now, recent, foreign)
-    memory = replace(memory, at=now, recent=recent)
+        return VolumeMemory(now, recent, foreign=foreign)
+    memory = replace(memory, at=now, recent=recent, waited_s=waited_s)
     if growth > noise:
         return _after_growth(memory, now, foreign, growth)
     is_over = now >= memory.paused_until

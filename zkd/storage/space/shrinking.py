@@ -11,7 +11,7 @@ pointer map that the steps take, and gets it by being rewritten.
 from __future__ import annotations
 
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -44,7 +44,7 @@ class FreePages:
         """The bytes returned so far."""
         self._unused = 0
         """The minimum of `free` in the present period."""
-        self._period_ends = self._retry_at = 0.0
+        self._period_ends = self._retry_at = self._copy_at = 0.0
         self.measure()
 
     def measure(self) -> None:
@@ -74,14 +74,12 @@ class FreePages:
         self.measure()
         before = self.used + self.free
         try:
-            if self.is_incremental and self.used <= min(copy_max, self.free - SHORT_LIST_BYTES):
-                self._compact()
-            elif self.is_incremental:
-                self._move(min(self.due, self.free, step // 4), time.monotonic() + seconds)
-            else:
+            if not self.is_incremental:
                 self._db.pragma("auto_vacuum", database.INCREMENTAL)
                 self._db.execute("VACUUM")
                 self.is_incremental = True
+            elif self.used > min(copy_max, self.free - SHORT_LIST_BYTES) or not self._compact():
+                self._move(min(self.due, self.free, step // 4), time.monotonic() + seconds)
         except (apsw.FullError, apsw.CorruptError) as error:
             pause_s = 1.0 if isinstance(error, apsw.FullError) else UNUSED_S
             self._retry_at = time.monotonic() + pause_s
@@ -101,22 +99,35 @@ class FreePages:
                 break
         self._db.execute("COMMIT")
 
-    def _compact(self) -> None:
-        """Do what VACUUM does, but keep the copy on the file's volume instead of in memory."""
+    def _compact(self) -> bool:
+        """Do what VACUUM does, but keep the copy on the file's volume instead of in memory. Returns
+        False if that fails, and then for a period."""
+        if time.monotonic() < self._copy_at:
+            return False
         db, copy = self._db, compact_copy(Path(self._db.filename))
-        synchronous = db.pragma("synchronous")
         try:
-            copy.unlink(missing_ok=True)
-            try:
-                db.pragma("synchronous", "off")  # for the copy, which need not reach the disk
-                db.execute("VACUUM INTO ?", (str(copy),))
-            finally:
-                db.pragma("synchronous", synchronous)
+            _write_copy(db, copy)
             source = apsw.Connection(str(copy), apsw.SQLITE_OPEN_READONLY, db.open_vfs)
             with closing(source), db.backup("main", source, "main") as backup:
                 backup.step()
+        except (apsw.Error, OSError):  # if the cause is the file itself, `_move` meets it too
+            self._copy_at = time.monotonic() + UNUSED_S
+            return False
         finally:
-            copy.unlink(missing_ok=True)
+            with suppress(OSError):
+                copy.unlink()
+        return True
+
+
+def _write_copy(db: apsw.Connection, copy: Path) -> None:
+    """Write a compact copy of a database, without syncing it."""
+    copy.unlink(missing_ok=True)
+    synchronous = db.pragma("synchronous")
+    try:
+        db.pragma("synchronous", "off")
+        db.execute("VACUUM INTO ?", (str(copy),))
+    finally:
+        db.pragma("synchronous", synchronous)
 
 
 def compact_copy(path: Path) -> Path:

@@ -17,10 +17,12 @@ from zkd.storage.treefile.page_format import (
     CONTENT_START,
     FILE_HEADER_BYTES,
     FIRST_FREE_BLOCK,
+    FRAGMENT_BYTES,
     LINK_BYTES,
     RIGHT_CHILD,
     TABLE_INTERIOR,
     TABLE_LEAF,
+    cell_end,
     cell_pointer,
     integer_at,
     is_leaf,
@@ -177,16 +179,24 @@ class PageFile:
         return b"".join(parts)
 
     def _wipe(self, number: int, page: bytes, head: i64, pointers_end: i64) -> bytes:
-        """Zero a page's gap and free blocks, and return the page. A fragment, of up to three
-        bytes, is what remains of a free block's header, and so has no data."""
+        """Zero a page's gap, free blocks and fragments, and return the page."""
         end = short_at(page, head + CONTENT_START)
         wiped = self._zeroed(page, pointers_end, end)
         block = short_at(page, head + FIRST_FREE_BLOCK)
+        used: list[tuple[int, int]] = []
         while block:
             require(block >= end)
             end = block + short_at(page, block + 2)
             wiped = self._zeroed(wiped, block + 4, end)
+            used.append((block, end))
             block = short_at(page, block)
+        if page[head + FRAGMENT_BYTES]:  # fragments are what neither a cell nor a free block covers
+            for pointer in range(head + cell_pointer(is_leaf(page[head]), 0), pointers_end, 2):
+                cell = short_at(page, pointer)
+                used.append((cell, cell_end(page, cell, page[head], self._size)))
+            end = pointers_end
+            for start, stop in [*sorted(used), (self._size, self._size)]:
+                wiped, end = self._zeroed(wiped, end, start), stop
         self._store(number, page, wiped)
         return wiped
 

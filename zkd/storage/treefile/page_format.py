@@ -21,6 +21,7 @@ TABLE_LEAF: Final = 13
 FIRST_FREE_BLOCK: Final = 1
 CELL_COUNT: Final = 3
 CONTENT_START: Final = 5
+FRAGMENT_BYTES: Final = 7
 RIGHT_CHILD: Final = 8
 """The offsets of fields in a page's header."""
 LINK_BYTES: Final = 4
@@ -72,6 +73,17 @@ def is_leaf(kind: i64) -> bool:
 def cell_pointer(is_in_leaf: bool, number: i64) -> i64:
     """Return the offset, from a page's header, of the pointer to a cell."""
     return (8 if is_in_leaf else 12) + 2 * number
+
+
+def cell_end(page: bytes, at: i64, kind: i64, page_bytes: i64) -> i64:
+    """Return the end of the cell that begins at an offset."""
+    size, at = varint_at(page, at if is_leaf(kind) else at + LINK_BYTES)
+    if kind == TABLE_INTERIOR:  # the number is a row ID, and no record follows
+        return at
+    if kind == TABLE_LEAF:
+        _, at = varint_at(page, at)
+    local = local_bytes(size, kind, page_bytes)
+    return at + local + (LINK_BYTES if local < size else 0)
 
 
 def local_bytes(size: i64, kind: i64, page_bytes: i64) -> i64:

@@ -58,6 +58,8 @@ class Prefetcher:
         blocks = _blocks_read()
         if blocks != self._blocks:
             self._blocks = blocks
+            if not self.credit:  # the file may have been compacted meanwhile
+                self.follow(self._db, self._path)
             self.credit = CREDIT
 
     def begin(self, path: str, lists: bool = False) -> Descent | None:

@@ -589,7 +589,7 @@ class TreeWriter:
     def _release(self) -> None:
         self._is_releasing = True
         step = min(self._step, 4 * self.settings.tree_wal_bytes)
-        self.pages.release(step, SHRINK_S, min(self._step, COPY_MAX))
+        self.pages.release(step, SHRINK_S, min(self._step, self._free // 3, COPY_MAX))
 
     def _released(self, _: object) -> None:
         now = time.monotonic()

@@ -119,3 +119,8 @@ def test_a_snapshot_from_the_future_is_replaced_unless_the_leader_is_as_far_ahea
     ahead, (today,) = SnapshotFile(NOW, 0, YEAR), days(0, 1)
     assert snapshot_is_due(ahead, [today], {}, 10, WEEK, DAY)
     assert not snapshot_is_due(ahead, [SegmentFile(NOW, 0, 1, YEAR, YEAR)], {}, 10, WEEK, DAY)
+
+
+def test_an_ended_timeline_expires_although_its_last_file_is_dated_in_the_future() -> None:
+    ended, present = [*days(1, 3, "0e0e0e0e"), *days(400, 400, "0e0e0e0e")], days(19, 20)
+    assert gone([*ended, *present], 20) == named(*ended)
