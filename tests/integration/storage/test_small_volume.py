@@ -138,6 +138,26 @@ def test_a_program_that_keeps_taking_all_space_costs_no_history_and_no_write(
 
 
 @pytest.mark.suite("scale")
+def test_a_volume_that_is_filled_once_costs_no_history(data: Path, run_zkd: RunZkd) -> None:
+    with closing(Server({"dataDir": data})) as server:
+        server.start()
+        create(server.port, 11, 0)
+        overwrite(server.port, 10, 15 * MB, 100_000)
+        with wire.Client(server.port) as client:
+            client.ask(wire.DELETE, wire.versioned("/n10", -1))
+        ballast, end, accepted = fill(data), time.monotonic() + 20, 0
+        while time.monotonic() < end:
+            with suppress(OSError, AssertionError):  # the disk is full at first
+                overwrite(server.port, 10, 1000, 1000)
+                accepted += 1
+            time.sleep(0.1)  # the application's pace
+        ballast.unlink()
+        assert accepted > 20
+        assert "create /n10" in run_zkd("undo", "/n10", data, "--plan")[1]
+        assert " disk.gave_up " not in server.log.read_text()
+
+
+@pytest.mark.suite("scale")
 def test_a_member_joins_although_the_log_holds_only_seconds_of_writes(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     late, port = leader % 3 + 1, ensemble.servers[leader].port

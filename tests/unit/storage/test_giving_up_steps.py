@@ -15,7 +15,7 @@ from zkd.storage.space.giving_up import (
     PAUSE_MAX_S,
     PAUSE_S,
     RECENT_S,
-    WAIT_BYTES_S,
+    WAIT_BYTES,
     WITNESS,
     WORKING_LEAST,
     WORKING_MIN,
@@ -76,12 +76,31 @@ def test_precious_files_stay_if_all_of_them_yield_no_space(more, is_ordered, tak
 
 def test_the_need_grows_while_a_write_waits_and_no_other_program_is_suspected():
     values = {"spare": 0, "precious": RESERVE, "is_waiting": True}
-    volume, grown = Volume(**values), WAIT_BYTES_S * RECENT_S
+    volume, waited_s = Volume(**values), RECENT_S * (1 - math.e**-0.5)
     assert volume.first == NEED
-    assert abs(volume.deleted(30, **values) - NEED - grown * (1 - math.e**-0.5)) < 2
+    assert abs(volume.deleted(30, **values) - NEED - WAIT_BYTES * waited_s**2) < 2
     assert volume.deleted(30, spare=0, precious=RESERVE) == NEED
-    assert abs(volume.deleted(**values) - NEED - grown * (math.e**-0.5 - 1 / math.e)) < 2
+    assert abs(volume.deleted(**values) - NEED - WAIT_BYTES * waited_s**2 / math.e) < 2
     assert Volume(free=0, **values).deleted(PAUSE_S - 1, free=0, **values) == 0
+
+
+@pytest.mark.parametrize("is_found_full", [False, True])
+def test_precious_files_replace_only_what_the_server_itself_has_taken(is_found_full):
+    values = {"spare": 0, "precious": RESERVE, "working": 3 * MIB}
+    volume = Volume(free=0, **values) if is_found_full else idle()
+    volume.deleted(grown=0 if is_found_full else 2 * NOISE, **values)
+    assert volume.deleted(CALM_S, **values) == 0
+    assert volume.deleted(**values | {"working": MIB}) == MIB
+    volume.deleted(**values | {"working": 5 * MIB})
+    assert volume.deleted(**values) == MIB
+    volume.deleted(grown=-2 * NOISE, **values)
+    assert volume.deleted(**values) == WORKING_LEAST - 3 * MIB
+
+
+def test_a_waiting_write_gets_precious_files_beside_another_programs_files():
+    values = {"spare": 0, "precious": RESERVE, "working": -MIB}
+    (volume := idle()).deleted(grown=2 * NOISE, **values)
+    assert volume.deleted(CALM_S, is_waiting=True, **values) == MIB + WITNESS
 
 
 def test_a_probe_after_a_loss_is_small():
@@ -175,7 +194,7 @@ def test_freed_space_is_lost_once_half_of_it_is_taken(after_a_pause, less, pause
     """What another program has taken before the first deletion does not count."""
     volume = Volume() if after_a_pause else idle()
     volume.deleted(grown=LACK)
-    freed = volume.deleted(PAUSE_S, spare=MIB, precious=100 * MIB, working=-5 * MIB)
+    freed = volume.deleted(PAUSE_S, spare=8 * MIB, precious=100 * MIB, working=-15 * MIB)
     freed += volume.deleted(working=-5 * MIB)
     volume.deleted(grown=NOISE + 1)
     volume.deleted(grown=freed // 2 - NOISE - 1 - less)

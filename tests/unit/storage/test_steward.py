@@ -423,10 +423,16 @@ def test_archives_are_withheld_while_another_program_grows_on_their_volume(serve
     server.history.has(spare=100)
     server.measure()
     server.leave(2, archives)
+    server.steward.is_waiting = True
     suspicious = server.measure(appended=1).room_bytes
+    server.steward.is_waiting = False
     assert (server.lost(), server.keeper.is_crowded) == ({}, log == archives)
     calm = server.measure(after_s=CALM_S).room_bytes
-    assert (calm - suspicious, server.keeper.is_crowded) == (100 * MIB * (archives == 1), False)
+    assert calm - suspicious == 100 * MIB * (archives == 1)
+    assert server.keeper.is_crowded == (log == archives)
+    server.steward.is_waiting = True
+    server.measure()
+    assert not server.keeper.is_crowded, "a waiting write gets the log's space"
 
 
 @pytest.mark.parametrize(

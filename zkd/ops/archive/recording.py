@@ -124,8 +124,11 @@ def add_snapshot(timeline: ServerTimeline, config: Config, limits: HistoryLimits
     plain, measure_at = 0, 0.0
     with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
-        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, limits.scratch):
+        if plain > limits.snapshot_bytes * PACKED_AT_BEST:
             raise SnapshotTooLarge(limits, timeline.store.where)
+        if plain > limits.scratch:
+            what, where = "the volume has no room for a copy of the tree", timeline.store.where
+            raise OperatorError(what, where, "free up disk space", code="disk_full")
 
     def require_room(*_: int) -> None:
         nonlocal measure_at

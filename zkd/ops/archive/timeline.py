@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
@@ -126,17 +126,20 @@ class Timeline:
     def spans(self) -> list[ZxidSpan]:
         """The ranges in which all transactions are known, the oldest first. A snapshot's time does
         not extend a range: the server may have been stopped, or its tree behind its log."""
-        spans: list[ZxidSpan] = []
+        firsts: list[ZxidSpan] = []
+        lasts: list[ZxidSpan] = []
         for piece in sorted(self.pieces(), key=lambda span: (span.first, span.first_ms)):
-            if not spans or piece.first > spans[-1].last:
-                spans.append(piece)
-            elif piece.last > spans[-1].last:
-                spans[-1] = replace(spans[-1], last=piece.last, last_ms=piece.last_ms)
+            if not lasts or piece.first > lasts[-1].last:
+                firsts.append(piece)
+                lasts.append(piece)
+            elif piece.last > lasts[-1].last:
+                lasts[-1] = piece
         zxid, time_ms = self.quiet_until()
-        return [
-            replace(span, last_ms=max(span.last_ms, time_ms)) if span.last == zxid else span
-            for span in spans
-        ]
+        spans = []
+        for first, last in zip(firsts, lasts, strict=True):
+            last_ms = max(last.last_ms, time_ms) if last.last == zxid else last.last_ms
+            spans.append(ZxidSpan(first.first, last.last, first.first_ms, last_ms))
+        return spans
 
     def bases(self) -> list[tuple[int, int]]:
         """The zxid and the time of each snapshot that a replay can begin with, the oldest first."""

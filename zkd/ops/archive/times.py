@@ -2,7 +2,8 @@
 
 Times come from clocks, which can be set. A time has an answer only if all that the archive knows
 agrees with it: no earlier transaction has a later time, no later transaction has an earlier time,
-and no other server had another state then. Times are ms since 1970.
+and no other server had another state then. A time far in the future is known to be wrong, and does
+not count against later transactions. Times are ms since 1970.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ from typing import Final
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.ops.archive.lineage import comparable, floor_of
 from zkd.ops.archive.omitting import is_same_transaction
-from zkd.ops.archive.segment import time_of, zxid_of
+from zkd.ops.archive.segment import now_ms, time_of, zxid_of
 from zkd.ops.archive.timeline import Timeline, ZxidSpan
 
 SKEW_MS: Final = 1000
 """The largest difference between the clocks of two machines that does not count as a clock step."""
+FUTURE_MS: Final = 24 * 3600 * 1000
+"""A time that is this far ahead of the present comes from a clock that has been corrected since."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +65,11 @@ def _state_in(
     timeline: Timeline, span: ZxidSpan, runs: Sequence[ZxidSpan], time_ms: float
 ) -> TimedState | None:
     zxid, since_ms, following = span.first, span.first_ms, None
+    wrong_ms = _wrong_after(time_ms)
+    for number in range(len(runs) - 1, 0, -1):
+        if runs[number - 1].last_ms > wrong_ms and runs[number].first_ms <= time_ms:
+            zxid, runs = runs[number].first, runs[number:]
+            break
     for run in runs:
         if max(run.first_ms, run.last_ms) > time_ms:
             break
@@ -94,6 +102,7 @@ def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) 
     None. Raises OperatorError."""
     earliest = min(time_ms, state.since_ms + SKEW_MS)
     latest = max(time_ms + 1, state.until_ms - SKEW_MS)
+    wrong_ms = _wrong_after(time_ms)
     for timeline in timelines:
         if timeline is not state.timeline and _has_never_served(timeline):
             continue
@@ -101,7 +110,7 @@ def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) 
             for place, mark, is_exact in _marks(timeline, state):
                 if place > state.place and mark.time_ms < latest:
                     return mark
-                if place <= state.place and is_exact and mark.time_ms > earliest:
+                if place <= state.place and is_exact and earliest < mark.time_ms <= wrong_ms:
                     return mark
             continue
         marks = sorted((mark for _, mark, _ in _marks(timeline, state)), key=lambda m: m.time_ms)
@@ -112,6 +121,12 @@ def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) 
             if not _is_same(state, other):
                 return TimeMark(timeline, other.zxid, time_ms)
     return None
+
+
+def _wrong_after(time_ms: float) -> float:
+    """Return the time beyond which times are wrong, unless `time_ms` itself is one of them."""
+    limit_ms = now_ms() + FUTURE_MS
+    return limit_ms if time_ms < limit_ms else math.inf
 
 
 def _marks(timeline: Timeline, state: TimedState) -> Iterator[tuple[int, TimeMark, bool]]:

@@ -136,6 +136,8 @@ def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
     if last is None:
         since = time_text(spans[-1].first_ms)
         what = f"the history has no change of this znode itself since {since}"
+        if len(spans) > 1:
+            what += ", and has a gap before that time"
         return Proposal(doubt=OperatorError(what, path, code="no_change_recorded"))
     if last.op == DELETE:
         return _of_deletion(timeline, last)

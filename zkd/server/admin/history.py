@@ -7,6 +7,7 @@ may be seconds behind. It opens the files for each piece of work, because restor
 from __future__ import annotations
 
 import math
+import shutil
 import sys
 import threading
 import time
@@ -46,6 +47,9 @@ LOOK_EVERY_S: Final = 0.5
 """A transaction is recorded one look after it was committed: by then its caller has arrived."""
 SEGMENT_S: Final = 120.0
 """A transaction is put into a segment at the latest after this time."""
+EARLY_SHARE: Final = 64
+EARLY_BYTES_MIN: Final = 128 << 10
+"""A log on a nearly full volume is short, so this part of the free space makes a segment."""
 BUSY_S: Final = 5.0
 """While recordings follow each other within this time, they reuse blocks of the heap."""
 UPKEEP_S: Final = 60.0
@@ -210,7 +214,9 @@ class Recorder:
         rows = count_between(self._recorded, settled)
         if rows > self._config.log_retain // 2 or self.callers.needs_segment():
             return True
-        return rows * log.row_bytes(self._recorded, settled) >= SEGMENT_BYTES // 2
+        free = shutil.disk_usage(self._config.data_log_dir).free
+        share = max(EARLY_BYTES_MIN, free // EARLY_SHARE)
+        return rows * log.row_bytes(self._recorded, settled) >= min(SEGMENT_BYTES // 2, share)
 
     def _work(self, settled: int) -> None:
         """Record what is due. At intervals take a snapshot if needed, and remove old files."""

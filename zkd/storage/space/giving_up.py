@@ -10,6 +10,7 @@ snapshot.keep.*) depends on the size of a volume, and never on what is free at o
     3. Nothing is deleted while another program may take the space, unless that was ordered.
     4. The last day of history and manual snapshots go only after all other archives.
     5. They go only for the space without which writes would stop, and only if that yields space.
+    6. They make up for another program's files only while a write is waiting.
 
 Another program is suspected from the moment at which its files grow into the reserve. The suspicion
 ends when some space has stayed free for CALM_S, because a runaway program would have taken it. If
@@ -30,8 +31,9 @@ WRITE_FACTOR: Final = 8
 """A server that writes wants WRITE_FACTOR times the bytes of its recent writes as working space,
 and at least WORKING_MIN. It needs between WORKING_LEAST and WORKING_MIN, with which writes slow
 down but continue."""
-WAIT_BYTES_S: Final = 5 * MIB
-"""While a write waits, the need grows by this much for each recent second of waiting."""
+WAIT_BYTES: Final = MIB // 4
+"""While a write waits, the need grows by this much times the square of the recent seconds of
+waiting."""
 RECENT_S: Final = 60.0
 """The time in which a write loses 63% of its weight among the recent writes."""
 WITNESS: Final = MIB
@@ -78,6 +80,8 @@ class VolumeMemory:
     """The recent time in which a write has waited, and archives were available."""
     foreign: int | None = None
     """The size of other programs' files, from which their growth is measured."""
+    level: int | None = None
+    """If another program has caused the shortage: the most working space since it last grew."""
     calm_since: float | None = None
     """While another program is suspected: since when space has stayed free. Otherwise None."""
     paused_until: float = -math.inf
@@ -117,8 +121,13 @@ def decide(reading: VolumeReading, memory: VolumeMemory) -> Deletions:
     assert not spare + precious or reading.is_ordered or reading.written or reading.is_waiting
     assert not spare + precious or reading.is_ordered or not memory.is_holding
     assert not precious or spare == reading.spare
-    assert not precious or reading.is_ordered or reading.is_waiting or reading.working < WORKING_MIN
+    assert not precious or reading.is_ordered or reading.is_waiting or _is_own_need(reading, memory)
     return Deletions(spare, precious, replace(memory, freed=memory.freed + spare + precious))
+
+
+def _is_own_need(reading: VolumeReading, memory: VolumeMemory) -> bool:
+    """Whether the working space is short, and shorter than another program has left it."""
+    return reading.working < min(WORKING_MIN, WORKING_MIN if memory.level is None else memory.level)
 
 
 def _targets(reading: VolumeReading, memory: VolumeMemory) -> tuple[int, int]:
@@ -129,10 +138,13 @@ def _targets(reading: VolumeReading, memory: VolumeMemory) -> tuple[int, int]:
         return reading.working, reading.working
     for_writes = int(WRITE_FACTOR * memory.recent)
     needed = min(max(for_writes, WORKING_LEAST), WORKING_MIN)
-    if reading.is_waiting:
-        needed += int(WAIT_BYTES_S * memory.waited_s)
     was_robbed = memory.pause_s > PAUSE_S
-    wanted = needed if was_robbed else max(needed, for_writes, WORKING_MIN)
+    wanted = needed if was_robbed else max(for_writes, WORKING_MIN)
+    if memory.level is not None:  # only replace what the server's own files have taken
+        needed = min(needed, memory.level - WITNESS)
+    if reading.is_waiting:
+        needed = max(needed, WITNESS) + int(WAIT_BYTES * memory.waited_s**2)
+    wanted = max(wanted, needed)
     return min(wanted, reading.reserve), min(needed, reading.reserve)
 
 
@@ -147,14 +159,16 @@ def _observed(reading: VolumeReading, memory: VolumeMemory) -> VolumeMemory:
         return VolumeMemory(now, recent, foreign=foreign)
     is_starved = reading.free < WITNESS
     if memory.foreign is None:  # nothing is known about who has filled the volume
-        return VolumeMemory(now, recent, 0.0, foreign, now if is_starved else None, now + PAUSE_S)
+        level, calm_since = (reading.working, now) if is_starved else (None, None)
+        return VolumeMemory(now, recent, 0.0, foreign, level, calm_since, now + PAUSE_S)
     noise = min(NOISE_MAX, max(WITNESS, reading.reserve // NOISE_SHARE))
     growth = foreign - memory.foreign
     if growth < -noise:  # another program has returned space
         return VolumeMemory(now, recent, foreign=foreign)
-    memory = replace(memory, at=now, recent=recent, waited_s=waited_s)
+    level = None if memory.level is None else max(memory.level, reading.working)
+    memory = replace(memory, at=now, recent=recent, waited_s=waited_s, level=level)
     if growth > noise:
-        return _after_growth(memory, now, foreign, growth)
+        return _after_growth(replace(memory, level=reading.working), now, foreign, growth)
     is_over = now >= memory.paused_until
     if memory.is_robbed or (is_starved and memory.calm_since is not None):
         return replace(

@@ -131,7 +131,8 @@ class Steward:
             if usage is survey.tree and decision.memory.is_holding:
                 withheld = usage.archives
             if usage is survey.log:
-                keeper.is_crowded = decision.memory.is_holding
+                is_needed = self.is_waiting and not decision.memory.is_holding
+                keeper.is_crowded = decision.memory.level is not None and not is_needed
         return withheld
 
     def _count(self, keeper: LogKeeper, tree: TreeWriter) -> None:

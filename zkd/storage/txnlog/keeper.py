@@ -79,7 +79,7 @@ class LogKeeper:
         self.hold_bytes = HOLD_BYTES_MAX
         """The log size above which the purge spares no rows for the history archive or learners."""
         self.is_crowded = False
-        """Whether another program would take the space that the log gives up."""
+        """Whether another program has filled the volume, and no write needs the log's space."""
         self._recorded = MAX_ZXID
         self._weigh_at = 0.0
         self._opened_end = log.end
@@ -305,8 +305,8 @@ class LogKeeper:
         return True
 
     def _expendable(self, upto: int) -> int:
-        """Return the last zxid up to `upto` that may be purged for the log's share. A gap in the
-        history gains nothing if another program takes the space."""
+        """Return the last zxid up to `upto` that may be purged for the log's share. Another
+        program's files are no reason for a gap in the history."""
         is_spared = self.is_crowded and self.backlog_bytes <= SPARED_BYTES
         return min(upto, self.log.end, self._recorded if is_spared else MAX_ZXID)
 

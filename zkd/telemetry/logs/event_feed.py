@@ -35,7 +35,7 @@ KINDS: Final[Mapping[str, str]] = {
         "request": "request.slow",
         "disk": "disk.low disk.enough log.full log.accepting storage.away storage.files_lost "
         "storage.files_saved storage.files_not_saved storage.migrated tree.damaged "
-        "tree.full tree.has_room disk.gave_up",
+        "tree.full tree.has_room disk.gave_up history.gap",
         "restore": "restore.begins restore.done restore.failed restore.taken_back",
         "snapshot": "snapshot.received snapshot.sent snapshot.failed member.data_replaced",
     }.items()

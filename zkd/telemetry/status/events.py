@@ -84,6 +84,7 @@ _TEXTS: Final = {
     "log.slow_commit": "an fsync of the log took {ms} ms",
     "request.slow": "{op} {path} from {client} took {ms} ms",
     "disk.gave_up": "{bytes} bytes of the {what} were deleted to make room for writes",
+    "history.gap": "the history lacks the transactions after {after} up to {upto}",
     "disk.low": "the disk of {folder} is nearly full: {free} bytes are free",
     "disk.enough": "the disk of {folder} has free space again",
     "log.full": "the disk is full and writes are refused: {reason}",

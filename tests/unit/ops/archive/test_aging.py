@@ -9,6 +9,7 @@ import pytest
 from machines import EMPTY, Clock, Machine, restored
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, GIB, HOUR, MINUTE
 from zkd.ops.archive import recording
 from zkd.ops.archive.expiry_clock import ExpiryClock
@@ -75,7 +76,13 @@ def test_a_backup_continues_after_a_wrong_clock(tmp_path, clock, error_ms):
     clock.step(0)
     assert restored(machine.to, zxid=before.zxid) == before.names()
 
-    after = live(machine, clock, sender, 8)
+    after = live(machine, clock, sender, 1)
+    if error_ms > 0:
+        assert restored(machine.to, time_ms=after[0].time_ms + 5000) == after[0].names()
+        with pytest.raises(OperatorError, match="ambiguous"):  # the wrong times lie somewhere here
+            restored(machine.to, time_ms=after[0].time_ms - 5000)
+
+    after += live(machine, clock, sender, 7)
     (timeline,) = timelines(FolderStore(machine.to))
     assert clock.ms - timeline.snapshots[-1].time_ms <= 2 * DAY
     assert after[0].zxid < timeline.files[0].after <= after[-7].zxid

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from unittest.mock import Mock
 
@@ -123,3 +124,9 @@ def test_a_join_that_keeps_failing_is_logged_once(recorded, monkeypatch):
     recorded.work()
     assert list(recorded.work()) == ["history.not_joined"]
     assert recorded.log.warning.call_count == 1
+
+
+@pytest.mark.parametrize(("free", "is_due"), [(1 << 30, False), (1 << 20, True)])
+def test_a_nearly_full_volume_is_recorded_early(recorded, monkeypatch, free, is_due):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=free))
+    assert recorded.recorder._is_much(Mock(row_bytes=lambda *_: 100_000), 4) == is_due
