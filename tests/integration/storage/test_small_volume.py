@@ -143,6 +143,8 @@ def test_a_volume_that_is_filled_once_costs_no_history(data: Path, run_zkd: RunZ
         server.start()
         create(server.port, 11, 0)
         overwrite(server.port, 10, 15 * MB, 100_000)
+        until(lambda: sum(path.stat().st_size for path in data.glob("history/*.zst")) > 12 * MB)
+        overwrite(server.port, 10, MB, 100_000)  # which only the log has
         with wire.Client(server.port) as client:
             client.ask(wire.DELETE, wire.versioned("/n10", -1))
         ballast, end, accepted = fill(data), time.monotonic() + 20, 0

@@ -248,11 +248,11 @@ def continues(server: ServerTimeline, stored: Timeline, catalog: Catalog) -> boo
     if max((piece.last for piece in stored.pieces()), default=0) > server.log.last():
         return False
     for file in stored.files:  # a copy of the server may have written some of them
-        if file.name not in catalog.compared:
+        if file not in catalog.compared:
             body = server.log.intact_body(file.last)
             if body and time_of(body) != file.last_ms:
                 return False
-            catalog.compared.add(file.name)
+            catalog.compared.add(file)
     return not contradicts(server, stored)
 
 

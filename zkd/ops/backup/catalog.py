@@ -3,6 +3,7 @@ rejects."""
 
 from __future__ import annotations
 
+import copy
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
@@ -15,7 +16,7 @@ from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.merging import covered
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.store import FolderStore, Store
-from zkd.ops.archive.timeline import Timeline, put_manifest
+from zkd.ops.archive.timeline import Timeline, ZxidSpan, put_manifest
 from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.retention import Rule, expired
 
@@ -23,6 +24,24 @@ MERGED_STAY_MS: Final = 5 * MINUTE
 """The time for which merged segments are kept, for a restore that has already listed them."""
 SILENT_MS: Final = 2 * DAY
 """Another member's timeline is left to that member until it has not grown for this time."""
+
+
+class _SharedTimeline(Timeline):
+    """A timeline that a round asks many times. Callers must not change its lists."""
+
+    def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
+        super().__init__(store, name, names)
+        self._pieces = super().pieces()
+        self._spans: dict[tuple[int, int], list[ZxidSpan]] = {}
+        """By `quiet_until`, in which the copies of this timeline differ."""
+
+    def pieces(self) -> list[ZxidSpan]:
+        return self._pieces
+
+    def spans(self) -> list[ZxidSpan]:
+        if (quiet := self.quiet_until()) not in self._spans:
+            self._spans[quiet] = super().spans()
+        return self._spans[quiet]
 
 
 class Catalog(Store):
@@ -43,6 +62,8 @@ class Catalog(Store):
         listed = destination.names()
         self.listed = len(listed)
         self._names = {name for name in listed if parse(name) is not None}
+        self._timelines: dict[str, Timeline] = {}
+        """The results of `timeline` since the last change of their files."""
         self.own = self._state.timelines()
         """The names of this server's timelines."""
         if self.own and not self._names:
@@ -67,8 +88,8 @@ class Catalog(Store):
                 self.manifests[name] = manifest
         self.protected: set[str] = set()
         """The names of other servers' timelines that may have a later state than this server."""
-        self.compared: set[str] = set()
-        """The names of the segments that are known not to contradict the server's log."""
+        self.compared: set[SegmentFile] = set()
+        """The segments that are known not to contradict the server's log."""
 
     @property
     def others(self) -> dict[str, Manifest]:
@@ -92,7 +113,8 @@ class Catalog(Store):
 
     def add_sent(self, files: Iterable[SnapshotFile], size: int) -> None:
         """Record snapshots of `size` bytes that have reached the destination without `put`."""
-        self._names.update(file.name for file in files)
+        for file in files:
+            self._track(file.name, exists=True)
         self.bytes_put += size
 
     def claim(self, timeline: str) -> None:
@@ -108,13 +130,14 @@ class Catalog(Store):
     def timeline(self, name: str) -> Timeline:
         """Return a timeline without its manifest, so that its spans follow from file names
         alone."""
-        return Timeline(
-            self, name, (file_name for file_name in self._names if not file_name.endswith(".json"))
-        )
+        if name not in self._timelines:
+            files = self._names - {ManifestFile(name).name}
+            self._timelines[name] = _SharedTimeline(self, name, files)
+        return self._timelines[name]
 
     def described(self, name: str) -> Timeline:
         """Return a timeline with the manifest that the catalog has last read or written."""
-        timeline = self.timeline(name)
+        timeline = copy.copy(self.timeline(name))
         timeline.described = self.manifests.get(name)
         return timeline
 
@@ -124,7 +147,7 @@ class Catalog(Store):
         if not isinstance(self._store, FolderStore):
             return False
         known = self.timeline_names()
-        changed = self._names.symmetric_difference(filter(parse, self._store.names()))
+        changed = filter(parse, self._names.symmetric_difference(self._store.names()))
         return any(name[:8] in self.own or name[:8] not in known for name in changed)
 
     def __contains__(self, name: str) -> bool:
@@ -138,17 +161,21 @@ class Catalog(Store):
 
     def put(self, name: str, chunks: Iterable[bytes]) -> None:
         self._store.put(name, map(self._counted, chunks))
-        self._names.add(name)
+        self._track(name, exists=True)
 
     def remove(self, name: str) -> None:
         self._store.remove(name)
-        self._names.discard(name)
+        self._track(name, exists=False)
 
     def forget_expired(self, timeline: str, rule: Rule) -> None:
         """Stop tracking the expired files of a timeline, where files cannot be removed. Otherwise
         every round would take longer than the one before."""
-        files = expired([self.timeline(timeline)], [], rule)
-        self._names.difference_update(file.name for file in files)
+        for file in expired([self.timeline(timeline)], [], rule):
+            self._track(file.name, exists=False)
+
+    def _track(self, name: str, *, exists: bool) -> None:
+        (self._names.add if exists else self._names.discard)(name)
+        self._timelines.pop(name[:8], None)
 
     def _counted(self, chunk: bytes) -> bytes:
         self.bytes_put += len(chunk)
