@@ -147,7 +147,9 @@ def test_a_volume_that_is_filled_once_costs_no_history(data: Path, run_zkd: RunZ
         overwrite(server.port, 10, MB, 100_000)  # which only the log has
         with wire.Client(server.port) as client:
             client.ask(wire.DELETE, wire.versioned("/n10", -1))
-        ballast, end, accepted = fill(data), time.monotonic() + 20, 0
+        with still(server, "storage"):  # a slower program would get the log's space too
+            ballast = fill(data)
+        end, accepted = time.monotonic() + 20, 0
         while time.monotonic() < end:
             with suppress(OSError, AssertionError):  # the disk is full at first
                 overwrite(server.port, 10, 1000, 1000)

@@ -91,16 +91,19 @@ def test_precious_files_replace_only_what_the_server_itself_has_taken(is_found_f
     volume.deleted(grown=0 if is_found_full else 2 * NOISE, **values)
     assert volume.deleted(CALM_S, **values) == 0
     assert volume.deleted(**values | {"working": MIB}) == MIB
-    volume.deleted(**values | {"working": 5 * MIB})
-    assert volume.deleted(**values) == MIB
-    volume.deleted(grown=-2 * NOISE, **values)
+    volume.deleted(**values | {"working": 15 * MIB})  # a measurement during a deletion
+    assert volume.deleted(grown=-2 * NOISE, **values) == 0
+    volume.deleted(working=RESERVE)
     assert volume.deleted(**values) == WORKING_LEAST - 3 * MIB
 
 
 def test_a_waiting_write_gets_precious_files_beside_another_programs_files():
     values = {"spare": 0, "precious": RESERVE, "working": -MIB}
     (volume := idle()).deleted(grown=2 * NOISE, **values)
-    assert volume.deleted(CALM_S, is_waiting=True, **values) == MIB + WITNESS
+    assert volume.deleted(CALM_S, is_waiting=True, **values | {"precious": 0}) == 0
+    assert volume.deleted(**values) == 0
+    assert volume.deleted(is_waiting=True, **values) == MIB + WORKING_LEAST
+    assert volume.deleted(written=MIB, **values) == MIB + WORKING_LEAST, "no write waits again"
 
 
 def test_a_probe_after_a_loss_is_small():
@@ -199,3 +202,9 @@ def test_freed_space_is_lost_once_half_of_it_is_taken(after_a_pause, less, pause
     volume.deleted(grown=NOISE + 1)
     volume.deleted(grown=freed // 2 - NOISE - 1 - less)
     assert volume.holds_for(pause_s * (2 if after_a_pause and not less else 1))
+
+
+def test_beside_another_programs_files_fast_writes_get_only_the_least_space():
+    values = {"spare": 0, "precious": RESERVE, "written": RESERVE}
+    (volume := idle()).deleted(grown=2 * NOISE, working=20 * MIB, **values)
+    assert volume.deleted(CALM_S, **values) == NEED

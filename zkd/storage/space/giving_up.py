@@ -81,7 +81,8 @@ class VolumeMemory:
     foreign: int | None = None
     """The size of other programs' files, from which their growth is measured."""
     level: int | None = None
-    """If another program has caused the shortage: the most working space since it last grew."""
+    """If another program has caused the shortage: the working space that the server maintains.
+    That is what the program has left, or what a waiting write has needed since."""
     calm_since: float | None = None
     """While another program is suspected: since when space has stayed free. Otherwise None."""
     paused_until: float = -math.inf
@@ -122,6 +123,8 @@ def decide(reading: VolumeReading, memory: VolumeMemory) -> Deletions:
     assert not spare + precious or reading.is_ordered or not memory.is_holding
     assert not precious or spare == reading.spare
     assert not precious or reading.is_ordered or reading.is_waiting or _is_own_need(reading, memory)
+    if precious and reading.is_waiting and memory.level is not None:
+        memory = replace(memory, level=max(memory.level, WORKING_LEAST + WITNESS))
     return Deletions(spare, precious, replace(memory, freed=memory.freed + spare + precious))
 
 
@@ -141,9 +144,9 @@ def _targets(reading: VolumeReading, memory: VolumeMemory) -> tuple[int, int]:
     was_robbed = memory.pause_s > PAUSE_S
     wanted = needed if was_robbed else max(for_writes, WORKING_MIN)
     if memory.level is not None:  # only replace what the server's own files have taken
-        needed = min(needed, memory.level - WITNESS)
+        needed = min(WORKING_LEAST, memory.level - WITNESS)
     if reading.is_waiting:
-        needed = max(needed, WITNESS) + int(WAIT_BYTES * memory.waited_s**2)
+        needed = max(needed, WORKING_LEAST) + int(WAIT_BYTES * memory.waited_s**2)
     wanted = max(wanted, needed)
     return min(wanted, reading.reserve), min(needed, reading.reserve)
 
@@ -164,9 +167,8 @@ def _observed(reading: VolumeReading, memory: VolumeMemory) -> VolumeMemory:
     noise = min(NOISE_MAX, max(WITNESS, reading.reserve // NOISE_SHARE))
     growth = foreign - memory.foreign
     if growth < -noise:  # another program has returned space
-        return VolumeMemory(now, recent, foreign=foreign)
-    level = None if memory.level is None else max(memory.level, reading.working)
-    memory = replace(memory, at=now, recent=recent, waited_s=waited_s, level=level)
+        return VolumeMemory(now, recent, foreign=foreign, level=memory.level)
+    memory = replace(memory, at=now, recent=recent, waited_s=waited_s)
     if growth > noise:
         return _after_growth(replace(memory, level=reading.working), now, foreign, growth)
     is_over = now >= memory.paused_until
