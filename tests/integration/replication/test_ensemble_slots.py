@@ -14,7 +14,7 @@ from tests.harness.waiting import until
 
 pytestmark = pytest.mark.alone
 
-SLOT_S = 2
+SLOT_S = 3
 
 
 def slots(folder: Path, pattern: str, since: float) -> set[int]:
