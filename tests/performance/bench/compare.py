@@ -16,6 +16,7 @@ import json
 import os
 import statistics
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
@@ -40,10 +41,19 @@ class Contender:
     """The longest time after a write before the server starts work that it has deferred."""
     idle_share: float = 0.0
     """The share of a core that the server's timers use when it has no clients."""
+    configs: tuple[str, ...] = ()
+    """The configuration files of the members, in the order of `pids`, if they were started here."""
 
-    def run(self, case: Case, timing: Timing, *options: str) -> Result:
+    def run(
+        self,
+        case: Case,
+        timing: Timing,
+        *options: str,
+        around: AbstractContextManager[object] | None = None,
+    ) -> Result:
         """Run one case against this server, with further options for zkbench."""
-        return run(self.servers, case, timing, pids=self.pids, options=(*self.options, *options))
+        options = (*self.options, *options)
+        return run(self.servers, case, timing, pids=self.pids, options=options, around=around)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,8 @@
-"""What a feature costs: servers with and without it under the same load.
+"""What a feature or a release costs: servers with and without it under the same load.
 
 python -m tests.performance.bench.cost history --rounds 9
-python -m tests.performance.bench.cost logins --before ../0.8.0/.venv/bin/python --members 3
+python -m tests.performance.bench.cost logins --python ../0.8.0/.venv/bin/python --members 3
+python -m tests.performance.bench.cost release --python ../1.2.0/.venv/bin/python
 """
 
 from __future__ import annotations
@@ -26,9 +27,10 @@ from tests.harness.process_tree import descendants, title
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import IdentityProvider
-from tests.performance.bench import servers
+from tests.performance.bench import releases, servers
 from tests.performance.bench.compare import Contender, Row, compare, parse_with_cases, print_tables
 from tests.performance.bench.generator import BenchError, Case, Timing, build
+from tests.performance.bench.settling import processor_s
 from tests.runner import CommandLine, progress, run_program
 
 # ---- The history and traces
@@ -107,7 +109,7 @@ def pairs(stack: ExitStack, members: int, before: str | None) -> list[tuple[Cont
         (digest, client(plugins, "oidc-acl", f"oidc:{token}", "oidc:@ops")),
     ]
     if before:
-        compared.insert(0, (start("before", [before, "-I", "-m", "zkd", "serve"], {}), plain))
+        compared.insert(0, (start("before", servers.zkd_command(before), {}), plain))
     return compared
 
 
@@ -129,7 +131,7 @@ def logins(options: Namespace, stack: ExitStack) -> bool:
     znodes that an ACL protects. The two sides of a pair run at the same time and share the cores,
     because runs in turn differ by more than the 10% that is to be measured."""
     right = True
-    for pair in pairs(stack, options.members, options.before):
+    for pair in pairs(stack, options.members, options.python):
         rows = [together(pair, case, options.timing, options.rounds) for case in options.cases]
         right &= print_tables(rows, [side.name for side in pair], options.timing)
     return right
@@ -188,11 +190,6 @@ def idle_watches(hosts: str, count: int) -> Iterator[None]:
         client.close()
 
 
-def processor_s(pid: int) -> float:
-    """The processor time of all threads of a process, also of those that have ended."""
-    return time.clock_gettime(~pid << 3 | 2)  # the clock of clock_getcpuclockid(3)
-
-
 def monitoring(options: Namespace, stack: ExitStack) -> bool:
     """Compare one server with and without a watcher, which scrapes each second as Prometheus does,
     and polls as five open pages of the console do. The watcher does not parse the answers. Rates
@@ -233,14 +230,20 @@ FEATURES = {
     "traces": (traces, WRITES, 7, Timing(4.0, 2.0)),
     "logins": (logins, ("get@64x1:100:1000", "set@64x1:100:1000"), 9, Timing(2.0, 0.2)),
     "monitoring": (monitoring, ("get@64x1", "get@8x100", *WRITES[:2]), 7, Timing(4.0, 1.0)),
+    "release": (releases.compare, releases.CASES, 2, Timing(10.0, 0.0)),
 }
 """The measurement of each feature, with its default cases, rounds and timing."""
 
 
 def main(command: CommandLine) -> bool:
     command.add_argument("feature", choices=FEATURES, help="must be the first argument")
-    command.option("--members", 1, "servers on each side, except for monitoring")
-    command.option("--before", None, "logins: an earlier release, compiled", metavar="PYTHON")
+    members = 3 if sys.argv[1:2] == ["release"] else 1
+    command.option("--members", members, "servers on each side, except for monitoring")
+    command.option("--python --before", None, "release, logins: the Python of an earlier zkd")
+    command.option("--tested", None, "release: the Python of the later zkd (default: this one)")
+    variable = {"metavar": "NAME=VALUE"}
+    command.option("--env", [], "release: a variable for the earlier zkd", **variable)
+    command.option("--tested-env", [], "release: a variable for the later zkd", **variable)
     command.option("--watches", 10_000, "monitoring: the watches of an idle client")
     _, *defaults = FEATURES.get("".join(sys.argv[1:2]), FEATURES["history"])
     options = parse_with_cases(command, *defaults)

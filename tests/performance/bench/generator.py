@@ -3,6 +3,7 @@
 A case is what is done (workload), by how many sessions (conns), each with how many requests
 outstanding (depth), to how many znodes (keys) of how many bytes (size). Its text form is
 WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]], as in `get@64x1`, `set@8x100:1024` or `get@64x1:1000:100000`.
+The suffix `/5%` keeps that share of zkd's tree file out of the page cache.
 The workloads of applications take their depths and sizes from a recorded mix (mixes.py). The
 workload `open` has no depth: it sends on a schedule (open_loop.h).
 """
@@ -14,8 +15,10 @@ import json
 import re
 import subprocess
 import tempfile
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 
 from tests.performance.bench import mixes
@@ -25,6 +28,8 @@ FOLDER = Path(__file__).resolve().parent
 BINARY = FOLDER / "zkbench"
 ROOM_S = 400.0
 """How much longer than its measured time a run may take: set-up, clean-up, a slow machine."""
+PAUSE_MAX_S = 600
+"""The longest time for which a caller may hold up zkbench before or after its load."""
 KEYS = 10_000
 """How many znodes a case has that names no number."""
 OPEN = "open"
@@ -44,12 +49,14 @@ class Case:
     depth: int = 1
     size: int = 100
     keys: int = KEYS
+    evicted_percent: int = 0
 
     def __str__(self) -> str:
         if self.workload in mixes.WORKLOADS:
             return f"{self.workload}, {self.conns} sessions"
         text = f"{self.workload} {self.conns}x{self.depth}, {self.size} B"
-        return text if self.keys == KEYS else f"{text}, {self.keys} znodes"
+        text += f", {self.keys} znodes" * (self.keys != KEYS)
+        return text + f", {self.evicted_percent}% evicted" * bool(self.evicted_percent)
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,12 +121,13 @@ class Result:
 
 def parse_case(text: str, *, size: int = 100, keys: int = KEYS) -> Case:
     """The case in its text form; raises ValueError."""
-    match = re.fullmatch(r"([a-z-]+)(?:@(\d+)(?:x(\d+))?)?(?::(\d+)(?::(\d+))?)?", text)
+    form = r"([a-z-]+)(?:@(\d+)(?:x(\d+))?)?(?::(\d+)(?::(\d+))?)?(?:/(\d\d?)%)?"
+    match = re.fullmatch(form, text)
     if match is None:
         raise ValueError(f"a case is WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]], not {text!r}")
-    workload, conns, depth, length, count = match.groups()
+    workload, conns, depth, length, count, evicted = match.groups()
     numbers = int(conns or 8), int(depth or 1), int(length or size), int(count or keys)
-    return Case(workload, *numbers)
+    return Case(workload, *numbers, int(evicted or 0))
 
 
 def build() -> Path:
@@ -137,16 +145,26 @@ def build() -> Path:
 
 
 def run(
-    servers: str, case: Case, timing: Timing, *, pids: str = "", options: tuple[str, ...] = ()
+    servers: str,
+    case: Case,
+    timing: Timing,
+    *,
+    pids: str = "",
+    options: tuple[str, ...] = (),
+    around: AbstractContextManager[object] | None = None,
 ) -> Result:
     """Run one case against `servers` (HOST:PORT,...). Wrong answers are in the result, not raised;
-    BenchError if there was no run."""
+    BenchError if there was no run.
+
+    The context `around` is entered after the set-up, and left before the clean-up. The CPU time
+    that the servers use while it is left counts as deferred.
+    """
     if case.workload in mixes.WORKLOADS:
         with tempfile.NamedTemporaryFile(prefix="zkd-bench-script-") as file:
             Path(file.name).write_bytes(mixes.script(case.workload, case.conns))
             options = (*options, "--script", file.name, "--root", mixes.ROOT)
             script = replace(case, workload="script")
-            return run(servers, script, timing, pids=pids, options=options)
+            return run(servers, script, timing, pids=pids, options=options, around=around)
     command = [
         str(BINARY), "--json", "--servers", servers, "--workload", case.workload,
         "--conns", str(case.conns), "--depth", str(case.depth), "--size", str(case.size),
@@ -155,16 +173,19 @@ def run(
     ]  # fmt: skip
     if pids:
         command += ["--pids", pids]
-    try:
-        done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            timeout=timing.seconds + timing.warmup + ROOM_S,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise BenchError(f"{case} at {servers} did not end") from None
-    if done.returncode not in (0, 1):
-        raise BenchError(f"{case} at {servers}: {done.stderr.strip()}")
-    return Result.parse(done.stdout, done.stderr.strip())
+    if around:  # a session sends no pings during a pause
+        command += ["--pause", "--timeout", str(PAUSE_MAX_S * 1000)]
+    with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as process:
+        try:
+            if around and process.stdout.readline():
+                with around:
+                    print(file=process.stdin, flush=True)
+                    process.stdout.readline()
+            out, errors = process.communicate("\n", timing.seconds + timing.warmup + ROOM_S)
+        except subprocess.TimeoutExpired:
+            raise BenchError(f"{case} at {servers} did not end") from None
+        finally:
+            process.kill()
+    if process.returncode not in (0, 1):
+        raise BenchError(f"{case} at {servers}: {errors.strip()}")
+    return Result.parse(out, errors.strip())

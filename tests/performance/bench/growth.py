@@ -19,7 +19,7 @@ from tests.harness.wire import RAW_STAT
 from tests.performance.bench import servers
 from tests.performance.bench.compare import Contender, Row, compare, rate
 from tests.performance.bench.generator import Case, Timing
-from tests.performance.bench.rounds import cpu_s
+from tests.performance.bench.settling import cpu_s
 from tests.runner import markdown
 from zkd.base import budget
 from zkd.storage.treefile.generation import NodeRow
@@ -45,27 +45,29 @@ BUSY_SHARE = 0.05
 # -- the tree that zkbench expects ---------------------------------------------------------------
 
 
-def pattern(length: int, seed: int = 1) -> bytes:
-    """The random bytes from which zkbench cuts its values (xorshift64*)."""
-    mask = (1 << 64) - 1
-    state = seed * 0x9E3779B97F4A7C15 & mask | 1
-    found = bytearray()
-    for _ in range(length):
+def pattern(words: int) -> int:
+    """The random words of zkbench's values (xorshift64*), as one little-endian number."""
+    state, found = 0x9E3779B97F4A7C15, 0
+    for number in range(words):
         state ^= state >> 12
-        state ^= state << 25 & mask
+        state ^= state << 25 & WORD
         state ^= state >> 27
-        found.append(state * 0x2545F4914F6CDD1D & 0xFF)
-    return bytes(found)
+        found |= (state * 0x2545F4914F6CDD1D & WORD) << 64 * number
+    return found
 
 
-PATTERN_SHIFTS = 4096
-PATTERN = pattern(SIZE + PATTERN_SHIFTS)
+WORD = (1 << 64) - 1
+WORDS = SIZE // 8
+PATTERN = pattern(WORDS)
+IN_EACH_WORD = sum(1 << 64 * number for number in range(WORDS))
 
 
 def value(key: int) -> bytes:
-    """The first value of a key: its number, the number 0 of the write, a part of the pattern."""
-    at = key * 2654435761 & (PATTERN_SHIFTS - 1)
-    return key.to_bytes(8, "big") + bytes(8) + PATTERN[at : at + SIZE - 16]
+    """The first value of a key: its number, the stamp 0, and the pattern as the key masks it."""
+    mask = (key ^ key >> 30) * 0xBF58476D1CE4E5B9 & WORD
+    mask = (mask ^ mask >> 27) * 0x94D049BB133111EB & WORD
+    masked = PATTERN ^ (mask ^ mask >> 31) * IN_EACH_WORD
+    return key.to_bytes(8, "big") + bytes(8) + masked.to_bytes(8 * WORDS, "little")[: SIZE - 16]
 
 
 def key_path(key: int) -> str:

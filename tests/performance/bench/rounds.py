@@ -16,13 +16,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from statistics import geometric_mean
 
-from tests.harness.process_tree import descendants
 from tests.performance.bench import mixes, warmth
 from tests.performance.bench.compare import Contender, Row
 from tests.performance.bench.generator import OPEN, BenchError, Case, Result, Timing, parse_case
+from tests.performance.bench.settling import cpu_s
 from tests.performance.bench.warmth import WarmUp
 
 DELETE = "delete"
@@ -35,11 +34,14 @@ WINDOW = Timing(0.3, 0.1)
 WINDOW_DELETES = 10_000
 OPEN_TIMING = Timing(60.0, 5.0)
 OPEN_ROUNDS_MAX = 3
+OWN_ROOT = ("--root", "/zkbench-own")
 BATCH = ("--batch", "1000")
 QUIET = ("--quiet", "5")
 """The longest wait for a server to become idle, in seconds."""
 FREE_BYTES_MIN = 5 << 30
 CORES = len(os.sched_getaffinity(0))
+
+Around = contextlib.AbstractContextManager[object] | None
 
 _seeds = itertools.count(1)
 """Each run chooses other keys, or a large tree would be served from the caches."""
@@ -76,19 +78,22 @@ def thread_us(result: Result) -> float:
     return result.thread_cpu_s * 1e6 / max(result.load_ops, 1)
 
 
-def cpu_s(server: Contender) -> float:
-    """The CPU time of a server's processes, including the children that have exited."""
-    ticks = 0
-    for member in map(int, server.pids.split(",")):
-        for pid in (member, *descendants(member)):
-            with contextlib.suppress(OSError):  # it has just exited
-                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-                ticks += sum(map(int, fields[11:15]))
-    return ticks / os.sysconf("SC_CLK_TCK")
+def by_tree(cases: Sequence[Case]) -> dict[Case, list[Case]]:
+    """Group the cases that may share their servers: those with the same number and size of znodes.
+
+    A key's workload is DELETE if its cases create these znodes themselves.
+    """
+    groups: dict[Case, list[Case]] = {}
+    for case in cases:
+        tree = Case(DELETE if case.workload == DELETE else "set", 1, 1, case.size, case.keys)
+        groups.setdefault(tree, []).append(case)
+    return groups
 
 
-def _run(server: Contender, case: Case, timing: Timing, *options: str) -> Result:
-    return server.run(case, timing, *BATCH, "--seed", str(next(_seeds)), *options)
+def _run(
+    server: Contender, case: Case, timing: Timing, *options: str, around: Around = None
+) -> Result:
+    return server.run(case, timing, *BATCH, "--seed", str(next(_seeds)), *options, around=around)
 
 
 def _unmeasured(result: Result, server: Contender) -> Result:
@@ -97,31 +102,30 @@ def _unmeasured(result: Result, server: Contender) -> Result:
     return result
 
 
-def _root(case: Case) -> tuple[str, str]:
-    return "--root", f"/zkbench-{case.size}-{case.keys}"
-
-
-def _populate(server: Contender, case: Case, *options: str) -> None:
-    """Create the znodes of a case. The root must not exist."""
+def populate(server: Contender, case: Case, *options: str) -> None:
+    """Create the znodes of a case. They must not exist."""
     filling = Case("populate", 1, 8, case.size, case.keys)
-    _unmeasured(_run(server, filling, Timing(), "--no-setup", *_root(case), *options), server)
+    _unmeasured(_run(server, filling, Timing(), "--no-setup", *options), server)
 
 
-def _remove(server: Contender, case: Case, *options: str) -> Result:
-    return _run(server, replace(case, workload="cleanup"), Timing(), *_root(case), *options)
+def _remove(server: Contender, case: Case, *options: str, around: Around = None) -> Result:
+    return _run(server, replace(case, workload="cleanup"), Timing(), *options, around=around)
 
 
-def one_round(server: Contender, case: Case, timing: Timing, *options: str) -> Result:
+def one_round(
+    server: Contender, case: Case, timing: Timing, *options: str, around: Around = None
+) -> Result:
     """Run a case once. The znodes of a case that has a tree must exist."""
     if case.workload == DELETE:
-        _populate(server, case, *options)
-        return _remove(server, case, *options)
+        populate(server, case, *OWN_ROOT, *options)
+        return _remove(server, case, *OWN_ROOT, *options, around=around)
     if case.workload in WITHOUT_TREE:
-        return _run(server, replace(case, keys=10), timing, "--root", "/zkbench-new", *options)
-    return _run(server, case, timing, "--no-setup", *_root(case), *options)
+        new = "--root", "/zkbench-new"
+        return _run(server, replace(case, keys=10), timing, *new, *options, around=around)
+    return _run(server, case, timing, "--no-setup", *options, around=around)
 
 
-def _window(server: Contender, case: Case, timing: Timing = WINDOW) -> float:
+def window(server: Contender, case: Case, timing: Timing = WINDOW) -> float:
     if case.workload == DELETE:
         case = replace(case, keys=min(case.keys, WINDOW_DELETES))
     if case.workload == OPEN:  # its rate is fixed, and would show no warming
@@ -132,12 +136,12 @@ def _window(server: Contender, case: Case, timing: Timing = WINDOW) -> float:
 def warm_jvm(server: Contender, members: int, *further: Case) -> WarmUp:
     """Warm up new JVMs. A window is the geometric mean of the rates of several workloads."""
 
-    def window() -> float:
+    def mixed() -> float:
         cases = (*MIXED, *further)
-        return geometric_mean(max(_window(server, case, MIXED_WINDOW), 1) for case in cases)
+        return geometric_mean(max(window(server, case, MIXED_WINDOW), 1) for case in cases)
 
-    _populate(server, MIXED[0])
-    found = warmth.warm_up(window, warmth.new_jvm(members))
+    populate(server, MIXED[0])
+    found = warmth.warm_up(mixed, warmth.new_jvm(members))
     _unmeasured(_remove(server, MIXED[0]), server)
     return found
 
@@ -183,8 +187,8 @@ def rows(
             if tree and tree != needed:
                 _unmeasured(_remove(server, tree, *QUIET), server)
             if needed and tree != needed:
-                _populate(server, needed, *QUIET)
-            warm_ups[server.name] = warmth.warm_up(partial(_window, server, case), warmth.CASE)
+                populate(server, needed, *QUIET)
+            warm_ups[server.name] = warmth.warm_up(partial(window, server, case), warmth.CASE)
             say(f"{case}: warm-up of {server.name}: {warm_ups[server.name]}")
         tree = needed
         is_open = case.workload == OPEN

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
+import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,12 +20,14 @@ from pathlib import Path
 
 from tests.harness import apache
 from tests.harness.maven import BuildFailed
-from tests.harness.servers import Server, ServerFailed, folder_for, free_port
+from tests.harness.servers import ROOT, Server, ServerFailed, folder_for, free_port
+from tests.harness.words import role
 from tests.performance.bench.compare import Contender
-from tests.performance.bench.generator import BenchError
+from tests.performance.bench.generator import PAUSE_MAX_S, BenchError
 
 LINES = {
     "tickTime": "2000",
+    "maxSessionTimeout": str(PAUSE_MAX_S * 1000),
     "clientPortAddress": "127.0.0.1",
     "maxClientCnxns": "0",
     "4lw.commands.whitelist": "*",
@@ -44,8 +48,26 @@ def apache_command(heap_mib: int = 1000) -> list[str]:
     ]  # fmt: skip
 
 
-def zkd_command() -> list[str]:
-    return [sys.executable, "-m", "zkd", "serve"]
+def zkd_command(python: str | None = None, variables: Sequence[str] = ()) -> list[str]:
+    """The start of this checkout's zkd, or of the one that is installed for `python`.
+
+    `variables` are added to its environment, each as NAME=VALUE.
+    """
+    if python is None:
+        return [*(["env", *variables] if variables else []), sys.executable, "-m", "zkd", "serve"]
+    program = str(Path(shutil.which(python) or python).absolute())  # a link selects its venv
+    return ["env", "-u", "PYTHONPATH", *variables, program, "-P", "-m", "zkd", "serve"]
+
+
+def described(command: Sequence[str]) -> str:
+    """The version and the directory of the zkd that a `zkd_command` starts. Raises BenchError."""
+    code = "import zkd; print(zkd.__version__, 'compiled' if zkd.COMPILED else 'NOT COMPILED', "
+    code += "'in', zkd.__path__[0])"
+    asking = [*command[: command.index("-m")], "-c", code]
+    done = subprocess.run(asking, cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise BenchError(f"no zkd: {done.stderr.strip()}")
+    return f"zkd {done.stdout.strip()}"
 
 
 class Contestant(Server):
@@ -81,10 +103,14 @@ def ensemble(
     settings: Mapping[str, str] | None = None,
     *,
     tls: Mapping[str, str] | None = None,
+    data: Path | None = None,
 ) -> Iterator[Contender]:
     """Run a server per command, members of one ensemble if there are several, until the context
     ends; nothing is left behind. Clients may connect to any of them. `tls`: the settings of its
-    stores; then clients use TLS."""
+    stores; then clients use TLS. Each server begins with a copy of the directory `data`.
+
+    The leader is the last of the result's servers, so a single client is on a follower.
+    """
     common = (member_lines(len(commands)) if len(commands) > 1 else {}) | dict(settings or {})
     common |= tls or {}
     servers: list[Contestant] = []
@@ -92,6 +118,8 @@ def ensemble(
         for number, command in enumerate(commands, 1):
             own = common | ({"secureClientPort": str(free_port())} if tls else {})
             server = Contestant(folder / str(number), own, command)
+            if data:
+                shutil.copytree(data, server.data_dir, dirs_exist_ok=True)
             (server.folder / "data" / "myid").write_text(f"{number}\n")
             stack.callback(server.stop)
             server.spawn()
@@ -101,11 +129,13 @@ def ensemble(
                 asyncio.run(server.ready())
         except ServerFailed as error:
             raise BenchError(str(error)) from None
+        servers.sort(key=lambda server: role(server.port) == "leader")
         pids = ",".join(str(server.pid) for server in servers)
         options = ("--tls", tls["ssl.keyStore.location"]) if tls else ()
         port = "secureClientPort" if tls else "clientPort"
         hosts = ",".join(f"127.0.0.1:{server.settings[port]}" for server in servers)
-        yield Contender(name, hosts, pids, options)
+        configs = tuple(str(server.config) for server in servers)
+        yield Contender(name, hosts, pids, options, configs=configs)
 
 
 @contextmanager

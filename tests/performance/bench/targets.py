@@ -98,6 +98,8 @@ def name(case: Case) -> str:
         parts.append(f"{case.size / 1000:g} kB")
     if case.keys != KEYS:
         parts.append(f"{case.keys:,} znodes")
+    if case.evicted_percent:
+        parts.append(f"{case.evicted_percent}% evicted")
     return ", ".join(parts)
 
 

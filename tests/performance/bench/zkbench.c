@@ -24,6 +24,7 @@
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dirent.h>
+#include <endian.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <getopt.h>
@@ -72,7 +73,7 @@ static struct {
 	int conns, depth, size, keys, batch, timeout_ms, opening, read_rate, write_rate;
 	double seconds, warmup, reads, quiet, deferred;
 	uint64_t seed;
-	bool json, no_setup;
+	bool json, no_setup, pause;
 } opt = {
 	.servers = "127.0.0.1:2181", .workload = "get", .root = "/zkbench", .pids = "", .label = "",
 	.acl = "world:anyone",
@@ -309,8 +310,16 @@ static struct {
 	bool on;
 } load;
 
+/* With --pause, print a line and wait for one, so that the caller can let the server come to rest. */
+static void pause_at(const char *moment)
+{
+	if (opt.pause && (puts(moment) < 0 || fflush(stdout) || getchar() == EOF))
+		die("the caller has not ended the pause");
+}
+
 static void load_begin(void)
 {
+	pause_at("begin");
 	load.cpu_s = -await_quiet();
 	load.threads = server_threads();
 	load.began = now_ns();
@@ -328,6 +337,7 @@ static void load_end(void)
 	load.seconds = (double)(now_ns() - load.began) / 1e9;
 	double used = server_usage(false).cpu_s;
 	load.cpu_s += used;
+	pause_at("end");
 	await_deferred();
 	load.trailing_cpu_s = await_quiet() - used;
 	load.busiest = busiest_since(load.threads);
@@ -623,17 +633,32 @@ static void conns_free(struct conn *all, int n)
 /* What the generator knows of a key: the newest state that anybody was told. */
 struct key { int64_t mzxid; uint64_t stamp; int32_t version; bool missing, other; };
 static struct key *keys;
-static uint8_t *pattern;
-enum { PATTERN_SHIFTS = 4096 };
-static uint64_t next_stamp = 1;
+static uint64_t *pattern;
+static uint64_t next_stamp;   /* begins at the time in ns, so that no run repeats another's stamps */
 
-static const uint8_t *pattern_of(uint32_t key, uint64_t stamp)
+static uint64_t scrambled(uint64_t v)   /* the output function of SplitMix64 */
 {
-	return pattern + ((key * 2654435761u ^ (uint32_t)stamp * 40503u) & (PATTERN_SHIFTS - 1));
+	v = (v ^ v >> 30) * 0xBF58476D1CE4E5B9ull;
+	v = (v ^ v >> 27) * 0x94D049BB133111EBull;
+	return v ^ v >> 31;
 }
 
-/* The value of a key: its number, the write's stamp, then a stretch of the pattern that both
- * select. With fewer than 16 bytes as much of that as fits. */
+/* The random pattern, with each word XORed with a mask that the key and the stamp select. A
+ * compressor finds no repetition within a value or among values. Valid until the next call. */
+static const void *pattern_of(uint32_t key, uint64_t stamp)
+{
+	static uint64_t *masked;
+	size_t words = (size_t)opt.size / 8;
+	uint64_t mask = scrambled(scrambled(stamp) + key);
+	if (!masked && !(masked = calloc(words + 1, sizeof *masked)))
+		die("out of memory");
+	for (size_t i = 0; i < words; i++)
+		masked[i] = htole64(pattern[i] ^ mask);
+	return masked;
+}
+
+/* The value of a key: its number, the write's stamp, then the pattern as both mask
+ * it. With fewer than 16 bytes as much of that as fits. */
 static void put_value(struct buf *b, uint32_t key, uint64_t stamp)
 {
 	uint8_t head[16];
@@ -745,7 +770,7 @@ static struct pend *ask_create(struct conn *c, const char *path, uint32_t key, i
 	struct pend *p = begin(c, OP_CREATE, &start);
 	p->key = key;
 	put_string(&c->out, path);
-	put_value(&c->out, key, 0);
+	put_value(&c->out, key, next_stamp++);
 	put_acl(&c->out);
 	put_int(&c->out, flags);
 	end(c, start);
@@ -1273,7 +1298,7 @@ static bool make_batch(struct conn *c)
 			continue;
 		put_multi_header(c, OP_CREATE, false);
 		put_string(&c->out, key_path(cursor));
-		put_value(&c->out, cursor, 0);
+		put_value(&c->out, cursor, next_stamp++);
 		put_acl(&c->out);
 		put_int(&c->out, 0);
 		p->count++;
@@ -1830,6 +1855,7 @@ static const char USAGE[] =
 	"  --pids P,...   the server's processes, for CPU and memory; descendants are included\n"
 	"  --quiet S      before and after the load, wait up to S seconds for --pids to be idle (0)\n"
 	"  --deferred S   the server may start deferred work up to S seconds after a write (0)\n"
+	"  --pause        before and after the load, print begin or end, and wait for a byte of input\n"
 	"  --timeout MS   session timeout asked for (30000)\n"
 	"  --opening N    sessions being opened at a time (40)\n"
 	"  --no-setup     the nodes are there already: do not look; populate: they are not there\n"
@@ -1853,7 +1879,7 @@ static void parse(int argc, char **argv)
 		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' }, { "quiet", 1, 0, 'q' },
 		{ "deferred", 1, 0, 'D' }, { "auth", 1, 0, 'a' }, { "acl", 1, 0, 'A' },
 		{ "read-rate", 1, 0, 'R' }, { "write-rate", 1, 0, 'W' }, { "told", 1, 0, 'L' },
-		{ "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
+		{ "pause", 0, 0, 'U' }, { "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
 	};
 	for (int o; (o = getopt_long(argc, argv, "", longs, NULL)) != -1;) {
 		switch (o) {
@@ -1884,6 +1910,7 @@ static void parse(int argc, char **argv)
 		case 'R': opt.read_rate = atoi(optarg); break;
 		case 'W': opt.write_rate = atoi(optarg); break;
 		case 'L': opt.told = optarg; break;
+		case 'U': opt.pause = true; break;
 		case 'h': fputs(USAGE, stdout); exit(0);
 		default: fputs(USAGE, stderr); exit(2);
 		}
@@ -1972,10 +1999,11 @@ int main(int argc, char **argv)
 	parse(argc, argv);
 	signal(SIGPIPE, SIG_IGN);
 	signal(SIGTERM, on_terminate);
-	random_state = 0x9E3779B97F4A7C15ull;   /* the values do not depend on --seed */
-	pattern = malloc((size_t)opt.size + PATTERN_SHIFTS);
-	for (int i = 0; i < opt.size + PATTERN_SHIFTS; i++)
-		pattern[i] = (uint8_t)random_u64();
+	random_state = 0x9E3779B97F4A7C15ull;   /* the pattern does not depend on --seed */
+	pattern = calloc((size_t)opt.size / 8 + 1, sizeof *pattern);
+	for (int i = 0; pattern && i < opt.size / 8; i++)
+		pattern[i] = random_u64();
+	next_stamp = now_ns();
 	random_state = opt.seed * 0x9E3779B97F4A7C15ull | 1;
 	keys = calloc((size_t)opt.keys, sizeof *keys);
 	epoll_fd = epoll_create1(EPOLL_CLOEXEC);
