@@ -10,7 +10,11 @@ TLS := $(shell $(CC) -include openssl/ssl.h -E -x c /dev/null >/dev/null 2>&1 &&
 zkbench: zkbench.c open_loop.h script.h threads.h tls.h
 	$(CC) $(CFLAGS) $(WARN) -o $@ zkbench.c $(TLS)
 
+# The forwarder that delays the traffic between members.
+delay: delay.c
+	$(CC) $(CFLAGS) $(WARN) -pthread -o $@ delay.c
+
 clean:
-	rm -f zkbench
+	rm -f zkbench delay
 
 .PHONY: clean

@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.performance.bench import warmth
+from tests.performance.bench.distance import Distance
 from tests.performance.bench.generator import KEYS, Case, Result, Timing, build, parse_case, run
 from tests.runner import CommandLine, markdown, progress, run_program
 
@@ -37,12 +38,12 @@ class Contender:
     pids: str = ""
     options: tuple[str, ...] = ()
     """Further ones for zkbench."""
-    deferred_s: float = 0.0
-    """The longest time after a write before the server starts work that it has deferred."""
     idle_share: float = 0.0
     """The share of a core that the server's timers use when it has no clients."""
     configs: tuple[str, ...] = ()
     """The configuration files of the members, in the order of `pids`, if they were started here."""
+    distance: Distance | None = None
+    """The forwarder between the members, if they have one."""
 
     def run(
         self,
@@ -193,11 +194,17 @@ def print_tables(rows: Sequence[Row], names: Sequence[str], timing: Timing) -> b
 
 
 def parse_with_cases(
-    command: CommandLine, cases: Iterable[str], rounds: int, timing: Timing
+    command: CommandLine,
+    cases: Iterable[str],
+    rounds: int,
+    timing: Timing,
+    *,
+    with_conditions: bool = False,
 ) -> argparse.Namespace:
     """Add the options that all comparisons have, with these defaults, and parse the command line.
 
-    The result has the further attributes `cases` and `timing`.
+    The result has the further attributes `cases` and `timing`. Only a caller that can evict pages
+    and delay members accepts cases `with_conditions`.
     """
     command.option("--case", [], "WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]]; may be repeated")
     command.option("--keys", KEYS, "the znodes of a case that names no number")
@@ -211,6 +218,8 @@ def parse_with_cases(
         options.cases = [parse_case(text, keys=options.keys) for text in options.case or cases]
     except ValueError as error:
         command.error(str(error))
+    if not with_conditions and any(case.conditions for case in options.cases):
+        command.error("only `make bench` and `cost release` take the suffixes /N% and /Nms")
     options.timing = Timing(options.seconds, options.warmup)
     return options
 

@@ -237,8 +237,10 @@ FEATURES = {
 
 def main(command: CommandLine) -> bool:
     command.add_argument("feature", choices=FEATURES, help="must be the first argument")
-    members = 3 if sys.argv[1:2] == ["release"] else 1
-    command.option("--members", members, "servers on each side, except for monitoring")
+    is_release = sys.argv[1:2] == ["release"]
+    command.option(
+        "--members", 3 if is_release else 1, "servers on each side, except for monitoring"
+    )
     command.option("--python --before", None, "release, logins: the Python of an earlier zkd")
     command.option("--tested", None, "release: the Python of the later zkd (default: this one)")
     variable = {"metavar": "NAME=VALUE"}
@@ -246,7 +248,7 @@ def main(command: CommandLine) -> bool:
     command.option("--tested-env", [], "release: a variable for the later zkd", **variable)
     command.option("--watches", 10_000, "monitoring: the watches of an idle client")
     _, *defaults = FEATURES.get("".join(sys.argv[1:2]), FEATURES["history"])
-    options = parse_with_cases(command, *defaults)
+    options = parse_with_cases(command, *defaults, with_conditions=is_release)
     measure, *_ = FEATURES[options.feature]
     build()
     with ExitStack() as stack:

@@ -3,7 +3,8 @@
 A case is what is done (workload), by how many sessions (conns), each with how many requests
 outstanding (depth), to how many znodes (keys) of how many bytes (size). Its text form is
 WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]], as in `get@64x1`, `set@8x100:1024` or `get@64x1:1000:100000`.
-The suffix `/5%` keeps that share of zkd's tree file out of the page cache.
+The suffix `/5%` keeps that share of zkd's tree file out of the page cache, and `/30ms` is the
+round trip between the members.
 The workloads of applications take their depths and sizes from a recorded mix (mixes.py). The
 workload `open` has no depth: it sends on a schedule (open_loop.h).
 """
@@ -50,13 +51,20 @@ class Case:
     size: int = 100
     keys: int = KEYS
     evicted_percent: int = 0
+    apart_ms: int = 0
 
     def __str__(self) -> str:
         if self.workload in mixes.WORKLOADS:
             return f"{self.workload}, {self.conns} sessions"
         text = f"{self.workload} {self.conns}x{self.depth}, {self.size} B"
         text += f", {self.keys} znodes" * (self.keys != KEYS)
-        return text + f", {self.evicted_percent}% evicted" * bool(self.evicted_percent)
+        return ", ".join([text, *self.conditions])
+
+    @property
+    def conditions(self) -> list[str]:
+        """The suffixes in words."""
+        words = {"% evicted": self.evicted_percent, " ms apart": self.apart_ms}
+        return [f"{number}{unit}" for unit, number in words.items() if number]
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +85,8 @@ class Result:
 
     The `load` is the run with its unmeasured start, but without set-up and clean-up.
     `deferred_cpu_s` is the CPU time that the server used after the load. `thread_cpu_s` is that of
-    its busiest thread in the load and afterwards.
+    its busiest thread in the load and afterwards. `snapshots` counts those that members of Apache
+    ZooKeeper took in that time; rounds.py adds it.
 
     Only an open loop has `reads`, `writes` and the generator's own `delays`. Each has the keys
     `count`, `p50`, `p99`, `p99.9` and `maximum`.
@@ -103,6 +112,7 @@ class Result:
     deferred_cpu_s: float = 0.0
     thread_cpu_s: float = 0.0
     thread_name: str = ""
+    snapshots: int = 0
     reads: dict[str, float] = field(default_factory=dict)
     writes: dict[str, float] = field(default_factory=dict)
     delays: dict[str, float] = field(default_factory=dict)
@@ -121,27 +131,27 @@ class Result:
 
 def parse_case(text: str, *, size: int = 100, keys: int = KEYS) -> Case:
     """The case in its text form; raises ValueError."""
-    form = r"([a-z-]+)(?:@(\d+)(?:x(\d+))?)?(?::(\d+)(?::(\d+))?)?(?:/(\d\d?)%)?"
+    form = r"([a-z-]+)(?:@(\d+)(?:x(\d+))?)?(?::(\d+)(?::(\d+))?)?(?:/(\d\d?)%)?(?:/(\d+)ms)?"
     match = re.fullmatch(form, text)
     if match is None:
-        raise ValueError(f"a case is WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]], not {text!r}")
-    workload, conns, depth, length, count, evicted = match.groups()
+        raise ValueError(f"a case is WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]][/N%][/Nms], not {text!r}")
+    workload, conns, depth, length, count, evicted, apart = match.groups()
     numbers = int(conns or 8), int(depth or 1), int(length or size), int(count or keys)
-    return Case(workload, *numbers, int(evicted or 0))
+    return Case(workload, *numbers, int(evicted or 0), int(apart or 0))
 
 
-def build() -> Path:
-    """Compile the generator if it is missing or older than its source.
+def build(program: str = "zkbench") -> Path:
+    """Compile a program of the Makefile if it is missing or older than its source.
 
     Callers take turns, because the program cannot be executed while a linker writes it.
     """
-    command = ["make", "-s", "-C", str(FOLDER), "zkbench"]
+    command = ["make", "-s", "-C", str(FOLDER), program]
     with (FOLDER / "Makefile").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise BenchError(f"cannot build zkbench (make and a C compiler are needed):\n{done.stderr}")
-    return BINARY
+        raise BenchError(f"cannot build {program} (it needs make and a C compiler):\n{done.stderr}")
+    return FOLDER / program
 
 
 def run(

@@ -37,6 +37,8 @@ BURST_DEPTH = 4
 _OPS = {name: op for op, name in wire.OP_NAMES.items()}
 _OWN = f"{ROOT}/@@@@@"
 _NEW = f"{_OWN}/#########"
+_VARIED, _VARIED_BYTES_MIN = b"$$$$", 12
+"""The mark of a value that zkbench varies, so that no lap repeats it."""
 _MISSING = f"{_OWN}/missing/znode"
 _SHARED_DATA, _SHARED_LIST = f"{ROOT}/watched-data", f"{ROOT}/watched-children"
 _SHARED_CHILDREN_MAX = 4
@@ -214,6 +216,8 @@ class Planner:
                 unread.pop(path, None)
             return _delete(path)
         data = self._data(self._draw(one["data_bytes"]))
+        if len(data) >= _VARIED_BYTES_MIN:
+            data = _VARIED + data[len(_VARIED) :]
         if op == "set_data":
             if self._chance(self._data_writes):
                 path, data = _SHARED_DATA, self._shared_data

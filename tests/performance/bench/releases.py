@@ -21,7 +21,8 @@ from tests.harness.data_files import fill
 from tests.harness.servers import folder_for
 from tests.performance.bench import growth, rounds, servers, settling, targets
 from tests.performance.bench.compare import Contender
-from tests.performance.bench.generator import KEYS, Case, Timing
+from tests.performance.bench.generator import Case, Timing
+from tests.performance.bench.rounds import Stage
 from tests.runner import markdown, progress
 
 CASES = (*targets.PUBLISHED, "set@64x1:100:1000000/5%")
@@ -124,19 +125,20 @@ def _on_both(work: Callable[[Contender], T], pair: Sequence[Contender]) -> list[
 
 
 @contextlib.contextmanager
-def _pair(commands: Sequence[list[str]], members: int, tree: Case) -> Iterator[list[Contender]]:
-    """New servers of both sides with the znodes of `tree`. A large tree is written offline."""
+def _pair(commands: Sequence[list[str]], members: int, stage: Stage) -> Iterator[list[Contender]]:
+    """New servers of both sides with the znodes of a stage. A large tree is written offline."""
     with contextlib.ExitStack() as stack:
         data = None
-        if tree.keys > KEYS and tree.size == growth.SIZE and tree.workload != rounds.DELETE:
+        if stage.is_large and stage.size == growth.SIZE:
             data = stack.enter_context(folder_for("tree"))
-            fill(data, growth.znodes(tree.keys))
+            fill(data, growth.znodes(stage.keys))
+        start = partial(servers.ensemble, settings=SETTINGS, data=data, distant=stage.is_distant)
         pair = [
-            stack.enter_context(servers.ensemble(name, [command] * members, SETTINGS, data=data))
+            stack.enter_context(start(name, [command] * members))
             for name, command in zip(SIDES, commands, strict=True)
         ]
-        if not data and tree.workload != rounds.DELETE:
-            _on_both(partial(rounds.populate, case=tree), pair)
+        if not data and not stage.is_emptied:
+            _on_both(partial(rounds.populate, znodes=stage), pair)
         yield pair
 
 
@@ -150,11 +152,11 @@ def compare(options: Namespace, _: contextlib.ExitStack) -> bool:
     for name, command, variables in sides:
         print(f"- {name}: {servers.described(command)}", *variables, flush=True)
     lines = []
-    for tree, cases in rounds.by_tree(options.cases).items():
-        with _pair(commands, options.members, tree) as pair:
+    for stage, cases in rounds.stages(options.cases).items():
+        with _pair(commands, options.members, stage) as pair:
             idle: Counter[str] = Counter()
             for case in cases:
-                _on_both(settling.cache_trees, pair)
+                _on_both(partial(rounds.prepare, case=case), pair)
                 _on_both(partial(rounds.window, case=case, timing=WARM_UP), pair)
                 if not idle:  # the mean of both sides: a sample's error then cancels in the ratio
                     _on_both(settling.settle, pair)

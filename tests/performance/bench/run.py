@@ -13,36 +13,38 @@ import os
 import platform
 import time
 from argparse import Namespace
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from tests.performance.bench import bulk, disturbance, floor, growth, servers, targets
 from tests.performance.bench import rounds as measuring
 from tests.performance.bench.compare import Contender, parse_with_cases
-from tests.performance.bench.generator import (
-    Case,
-    Timing,
-    build,
-    parse_case,
-)
+from tests.performance.bench.generator import Timing, build, parse_case
 from tests.performance.bench.large import scenario
+from tests.performance.bench.rounds import Stage
 from tests.performance.bench.targets import BASE, ZKD, Section
 from tests.runner import CommandLine, positive, progress, run_program, write_report
 
-FLUSH_S = 2.1
-"""zkd begins a cheap flush within this time after a write. A costly one falls in a later round."""
-
 
 @contextlib.contextmanager
-def _both(frontends: int, members: int, *, tls: bool) -> Iterator[list[Contender]]:
-    """The reference and zkd, each with this number of members."""
+def _both(section: Section, stage: Stage, options: Namespace) -> Iterator[list[Contender]]:
+    """New servers of the reference and of zkd."""
+    own = {"frontends": str(options.frontends)}
     with contextlib.ExitStack() as stack:
-        stores = stack.enter_context(servers.tls_stores()) if tls else None
-        base = servers.ensemble(BASE, [servers.apache_command()] * members, tls=stores)
-        settings = {"frontends": str(frontends)}
-        zkd = servers.ensemble(ZKD, [servers.zkd_command()] * members, settings, tls=stores)
-        yield [stack.enter_context(base), stack.enter_context(zkd)]
+        stores = stack.enter_context(servers.tls_stores()) if options.tls else None
+
+        def start(name: str, command: list[str], settings: dict[str, str]) -> Contender:
+            commands = [command] * section.members
+            return stack.enter_context(
+                servers.ensemble(name, commands, settings, tls=stores, distant=stage.is_distant)
+            )
+
+        if options.python:
+            base = start(section.base, servers.zkd_command(options.python), own)
+        else:
+            base = start(section.base, servers.apache_command(), {})
+        yield [base, start(ZKD, servers.zkd_command(), own)]
 
 
 def _machine() -> str:
@@ -57,25 +59,19 @@ def _machine() -> str:
     return f"{model}, Linux {platform.release()}, Python {platform.python_version()}"
 
 
-def _measure(
-    section: Section, both: list[Contender], cases: Sequence[Case], options: Namespace
-) -> Iterator[None]:
+def _measure(section: Section, options: Namespace) -> Iterator[None]:
     """Fill a section; yields after each row."""
-    base, zkd = both
-    time.sleep(FLUSH_S)  # the start of zkd is not its idle time
-    before_s, began = measuring.cpu_s(zkd), time.monotonic()
-    further = map(parse_case, targets.FURTHER if section.further else ())
-    section.warm = measuring.warm_jvm(base, section.members, *further)
-    idle_share = (measuring.cpu_s(zkd) - before_s) / (time.monotonic() - began)
-    progress(f"{section.title}: idle {ZKD} uses {idle_share:.1%} of a core")
-    progress(f"{section.title}: {BASE} under mixed load: {section.warm}")
-    zkd = replace(zkd, deferred_s=FLUSH_S, idle_share=idle_share)
-    timing, rounds = options.timing, options.rounds
-    for row in measuring.rows([base, zkd], cases, timing, rounds, progress, options.open_timing):
-        section.rows.append(row)
-        for line in targets.lines(section, row):
-            progress(" | ".join(line))
-        yield
+    plan = options.timing, options.rounds, progress, options.open_timing
+    for stage, cases in measuring.stages(section.cases).items():
+        with _both(section, stage, options) as both:
+            jvms = None if options.python else measuring.warm_jvm(both[0], section.members, cases)
+            if jvms:
+                progress(f"{section.title}: new JVMs under mixed load: {jvms}")
+            for row in measuring.rows(both, cases, *plan):
+                section.rows.append(replace(row, jvms=jvms))
+                for line in targets.lines(section, section.rows[-1]):
+                    progress(" | ".join(line))
+                yield
 
 
 def _other_table(options: Namespace) -> tuple[str, str, int] | None:
@@ -95,15 +91,26 @@ def _other_table(options: Namespace) -> tuple[str, str, int] | None:
 
 
 def _compare(options: Namespace) -> bool:
-    began, sections, out = time.monotonic(), [], options.out
+    began, out = time.monotonic(), options.out
+    base = targets.EARLIER if options.python else BASE
+    sections = [
+        Section(
+            count, [c for c in options.cases if count > 1 or not c.apart_ms], base, not options.tls
+        )
+        for count in options.members
+    ]
+    pythons = {ZKD: None} | ({base: options.python} if options.python else {})
+    builds = [
+        f"{name}: {servers.described(servers.zkd_command(one))}." for name, one in pythons.items()
+    ]
 
     def save() -> str:
         method = (
             f"{_machine()}, {os.cpu_count()} CPUs. {time.strftime('%Y-%m-%d')}. "
             f"frontends={options.frontends}{', TLS' if options.tls else ''}. "
-            f"{options.rounds} alternating rounds of {options.seconds:g} s after "
-            f"{options.warmup:g} s. {sum(len(section.rows) for section in sections)} of "
-            f"{len(options.cases) * len(options.members)} rows in "
+            f"{' '.join(builds)} {options.rounds} alternating rounds of {options.seconds:g} s. "
+            f"{sum(len(section.rows) for section in sections)} of "
+            f"{sum(len(section.cases) for section in sections)} rows in "
             f"{(time.monotonic() - began) / 60:.0f} minutes."
         )
         text = f"{method}\n\n{targets.report(sections)}\n"
@@ -114,12 +121,9 @@ def _compare(options: Namespace) -> bool:
             (out / "partial").replace(out / name)
         return text
 
-    for further, cases in targets.groups(options.cases).items():
-        for count in options.members:
-            sections.append(Section(count, judged=not options.tls, further=further))
-            with _both(options.frontends, count, tls=options.tls) as both:
-                for _ in _measure(sections[-1], both, cases, options):
-                    save()
+    for section in sections:
+        for _ in _measure(section, options):
+            save()
     print(save())
     progress(f"written to {out}")
     return not any(row.bad for section in sections for row in section.rows)
@@ -132,7 +136,9 @@ def sizes(text: str) -> list[int]:
 def main(command: CommandLine) -> bool:
     option = command.option
     option("--members", [], "servers of each kind; may be repeated (default: 1, 3)", type=int)
+    option("--only", None, "one group of cases", choices=targets.GROUPS)
     option("--frontends", 1, "zkd's front-ends")
+    option("--python", None, "compare with the zkd of this Python, not with Apache ZooKeeper")
     option("--tls", False, "all clients use TLS, each side with a certificate")
     open_loop = measuring.OPEN_TIMING
     option("--open-seconds", open_loop.seconds, "measured, in an open loop's round", type=positive)
@@ -143,8 +149,10 @@ def main(command: CommandLine) -> bool:
     option("--growth", None, "instead: zkd with trees of these sizes", type=sizes, metavar="N,...")
     option("--bulk", None, "instead: create and delete this many znodes by multis", type=int)
     command.out("bench", "the directory of report.md and runs.json")
-    options = parse_with_cases(command, targets.TARGETS, 9, Timing(1.5, 0.3))
+    options = parse_with_cases(command, targets.TARGETS, 3, Timing(10.0, 0.0), with_conditions=True)
     options.open_timing = Timing(options.open_seconds, min(open_loop.warmup, options.open_seconds))
+    if options.only:
+        options.cases = list(map(parse_case, targets.GROUPS[options.only]))
     options.members = options.members or [1, 3]
     if min(options.frontends, *options.members) < 1:
         command.error("--members and --frontends must be at least 1")

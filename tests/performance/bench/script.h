@@ -9,6 +9,7 @@
  *   int length      the length of the reply's body; -1: any
  *   buffer          the bytes with which that body begins
  * In both buffers "@@@@@" becomes the number of the session, and "#########" the number of the lap.
+ * A value that begins with "$$$$" becomes other hexadecimal digits in each run, session and lap.
  * All znodes must be at or below --root, which is removed before and after the run.
  */
 
@@ -54,11 +55,30 @@ static void fill_in(uint8_t *p, size_t n, const char *mark, uint32_t number)
 		put_digits((char *)at, number, (int)digits);
 }
 
+/* Replace each marked value. Its length precedes it, and the 8 bytes after the mark identify it. */
+static void vary_values(uint8_t *p, size_t n, uint64_t variant)
+{
+	for (uint8_t *at = p; (at = memmem(at, n - (size_t)(at - p), "$$$$", 4));) {
+		struct body before = { at - 4, at, false };
+		size_t size = at - p < 4 ? 0 : (size_t)take_int(&before);
+		uint64_t name, digits = 0;
+		if (size < 12 || size > n - (size_t)(at - p))
+			die("%s: a marked value has a wrong length", opt.script);
+		memcpy(&name, at + 4, 8);
+		name = scrambled(name ^ scrambled(variant));
+		for (size_t i = 0; i < size; i++) {
+			digits = i % 16 ? digits >> 4 : scrambled(name + i);
+			*at++ = (uint8_t)"0123456789abcdef"[digits & 15];
+		}
+	}
+}
+
 static void put_numbered(struct buf *b, const uint8_t *from, int32_t n, int session, uint64_t lap)
 {
 	put_bytes(b, from, (size_t)n);
 	fill_in(b->p + b->len - n, (size_t)n, "@@@@@", (uint32_t)session);
 	fill_in(b->p + b->len - n, (size_t)n, "#########", (uint32_t)lap);
+	vary_values(b->p + b->len - n, (size_t)n, next_stamp + lap * (uint64_t)opt.conns + (uint64_t)session);
 }
 
 static bool make_step(struct conn *c)

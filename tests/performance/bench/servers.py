@@ -23,6 +23,7 @@ from tests.harness.maven import BuildFailed
 from tests.harness.servers import ROOT, Server, ServerFailed, folder_for, free_port
 from tests.harness.words import role
 from tests.performance.bench.compare import Contender
+from tests.performance.bench.distance import forwarding
 from tests.performance.bench.generator import PAUSE_MAX_S, BenchError
 
 LINES = {
@@ -104,19 +105,24 @@ def ensemble(
     *,
     tls: Mapping[str, str] | None = None,
     data: Path | None = None,
+    distant: bool = False,
 ) -> Iterator[Contender]:
     """Run a server per command, members of one ensemble if there are several, until the context
     ends; nothing is left behind. Clients may connect to any of them. `tls`: the settings of its
     stores; then clients use TLS. Each server begins with a copy of the directory `data`.
+    `distant` members reach each other through the result's `distance`.
 
     The leader is the last of the result's servers, so a single client is on a follower.
     """
-    common = (member_lines(len(commands)) if len(commands) > 1 else {}) | dict(settings or {})
-    common |= tls or {}
+    lines = member_lines(len(commands)) if len(commands) > 1 else {}
+    common = lines | dict(settings or {}) | dict(tls or {})
     servers: list[Contestant] = []
     with folder_for("bench") as folder, ExitStack() as stack:
+        ports = [int(port) for line in lines.values() for port in line.split(":")[1:]]
+        distance = stack.enter_context(forwarding(ports)) if distant else None
         for number, command in enumerate(commands, 1):
             own = common | ({"secureClientPort": str(free_port())} if tls else {})
+            own |= _detours(lines, number, distance.entrances) if distance else {}
             server = Contestant(folder / str(number), own, command)
             if data:
                 shutil.copytree(data, server.data_dir, dirs_exist_ok=True)
@@ -135,7 +141,16 @@ def ensemble(
         port = "secureClientPort" if tls else "clientPort"
         hosts = ",".join(f"127.0.0.1:{server.settings[port]}" for server in servers)
         configs = tuple(str(server.config) for server in servers)
-        yield Contender(name, hosts, pids, options, configs=configs)
+        yield Contender(name, hosts, pids, options, configs=configs, distance=distance)
+
+
+def _detours(lines: Mapping[str, str], sid: int, entrances: Mapping[int, int]) -> dict[str, str]:
+    """The lines of the other members for member `sid`, with the forwarder's ports."""
+    return {
+        key: ":".join(["127.0.0.1", *(str(entrances[int(port)]) for port in line.split(":")[1:])])
+        for key, line in lines.items()
+        if key.startswith("server.") and key != f"server.{sid}"
+    }
 
 
 @contextmanager

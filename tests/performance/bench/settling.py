@@ -22,13 +22,18 @@ from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.local.processes import ask
 from zkd.storage.database import PAGE_BYTES
 from zkd.storage.files import HISTORY_NAME
+from zkd.storage.treefile.schedule import CYCLE_S
+from zkd.storage.treefile.writer import READERS_S
 
 WITHIN_S = 240.0
 LOOK_S = 0.25
 BUSY_SHARE = 0.05
 """A member that uses less than this share of a core is idle."""
+CHECKPOINT_S = READERS_S + CYCLE_S
+"""A member begins a checkpoint within this time after the flush that makes it due."""
 IDLE_SAMPLES = 5
 EVICT_EVERY_S = 1.0
+TREES = "tree-*.db"
 
 # ---- What the servers have used
 
@@ -44,6 +49,11 @@ def _members(server: Contender) -> list[int]:
 
 def _processes(server: Contender) -> list[int]:
     return [pid for member in _members(server) for pid in (member, *descendants(member))]
+
+
+def _files(server: Contender, pattern: str) -> list[Path]:
+    """The matching files in the data directories of all members."""
+    return [file for one in server.configs for file in Path(one).parent.glob(f"data/{pattern}")]
 
 
 def cpu_by_kind(server: Contender) -> Counter[str]:
@@ -71,6 +81,11 @@ def disk_read_bytes(server: Contender) -> int:
         with contextlib.suppress(OSError):
             total += int(Path(f"/proc/{pid}/io").read_text().partition("read_bytes:")[2].split()[0])
     return total
+
+
+def snapshots(server: Contender) -> int:
+    """The snapshots that all members of Apache ZooKeeper have taken."""
+    return len(_files(server, "version-2/snapshot.*"))
 
 
 def idle_shares(server: Contender) -> dict[str, float]:
@@ -108,7 +123,7 @@ def rest(server: Contender) -> None:
     _await(is_idle, f"the work of {server.name}")
 
 
-def is_zkd(server: Contender) -> bool:
+def _is_zkd(server: Contender) -> bool:
     return bool(server.configs) and "storage" in cpu_by_kind(server)
 
 
@@ -139,7 +154,7 @@ def settle(server: Contender) -> None:
     Apache ZooKeeper completes a snapshot that it has begun. zkd flushes its tree, records its
     history, and purges its log.
     """
-    if not is_zkd(server):
+    if not _is_zkd(server):
         rest(server)
         return
     configs = [configuration.load(file) for file in server.configs]
@@ -153,9 +168,10 @@ def settle(server: Contender) -> None:
 
     zxid = max(answer["committed"] for answer in storages(Statistics()))
     with _short_logs(server):
-        storages(Flush(0.0))
-        _await(lambda: all(_recorded(one.data_dir) >= zxid for one in configs), "the recording")
         _await(is_flushed, "the flush")
+        begun_at = time.monotonic() + (CHECKPOINT_S if len(configs) > 1 else 0)
+        _await(lambda: all(_recorded(one.data_dir) >= zxid for one in configs), "the recording")
+        time.sleep(max(begun_at - time.monotonic(), 0))
         rest(server)
     rest(server)
 
@@ -163,13 +179,9 @@ def settle(server: Contender) -> None:
 # ---- The page cache
 
 
-def _trees(server: Contender) -> list[Path]:
-    return [file for one in server.configs for file in Path(one).parent.glob("data/tree-*.db")]
-
-
 def cache_trees(server: Contender) -> None:
     """Read zkd's tree files into the page cache, in pages that can be evicted one by one."""
-    for tree in _trees(server):
+    for tree in _files(server, TREES):
         with tree.open("rb", buffering=0) as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -184,7 +196,7 @@ def evicting(server: Contender, percent: int) -> Iterator[None]:
     ended = threading.Event()
 
     def evict() -> None:
-        for tree in _trees(server):
+        for tree in _files(server, TREES):
             with tree.open("rb") as file:
                 pages = tree.stat().st_size // PAGE_BYTES
                 for page in random.Random(1).sample(range(pages), pages * percent // 100):

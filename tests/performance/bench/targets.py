@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import math
 import operator
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from statistics import geometric_mean
 
 from tests.performance.bench import mixes
 from tests.performance.bench.compare import Ratio, p99
 from tests.performance.bench.generator import KEYS, OPEN, Case, Result, parse_case
 from tests.performance.bench.rounds import DELETE, Measured, cpu_us, sustained_rate, thread_us
-from tests.performance.bench.warmth import WarmUp
 from tests.runner import markdown
 
-BASE, ZKD = "Apache", "zkd"
+BASE, EARLIER, ZKD = "Apache", "earlier zkd", "zkd"
 PUBLISHED: dict[str, dict[int, float]] = {
     "get@64x1": {1: 2.21, 3: 2.13},
     "set@64x1": {1: 1.2, 3: 1.3},
@@ -35,54 +34,59 @@ PUBLISHED: dict[str, dict[int, float]] = {
     "set@16x1:200000:200": {1: 1.0, 3: 0.5},
 }
 """The cases of the geometric mean, each with the least ratio of zkd's rate to Apache ZooKeeper's,
-by the number of members.
-
-Large values come last, so that no other case pays for purging them from the log.
-"""
+by the number of members."""
 FURTHER: dict[str, dict[int, float]] = {"clickhouse@3": {3: 1.2}, "open@64": {3: 1.0}}
-"""These cases get new servers: they neither disturb the others nor pay for the large values.
-
-The target of the open loop is the greatest ratio of the latencies in `JUDGED_FIGURES`.
-"""
-TARGETS = PUBLISHED | FURTHER
+"""The target of the open loop is the greatest ratio of the latencies in `JUDGED_FIGURES`."""
+DISTANT: dict[str, dict[int, float]] = {
+    "set@1x1/2ms": {3: 1.15},
+    "set@64x1/2ms": {},
+    "set@1x1/30ms": {3: 1.7},
+    "set@64x1/30ms": {},
+}
+GROUPS = {"published": PUBLISHED, "further": FURTHER, "distant": DISTANT}
+TARGETS = PUBLISHED | FURTHER | DISTANT
+EARLIER_TARGETS = {"set@64x1/30ms": {3: 1.25}}
+"""The least ratios to the rates of zkd 1.2.0."""
 MEAN_TARGETS = {3: 1.0}
+KINDS = ("reads", "writes")
 FIGURES = ("p50", "p99", "p99.9", "maximum")
 JUDGED_FIGURES = ("p99", "maximum")
 LATE_SHARE = 0.25
 """The generator was late if a percentile of its delays exceeds this share of that of a latency."""
+QUEUED_US = 50_000
+"""A server has not sustained an open loop if a median latency of any round is above this time."""
 HEAD = (
-    "Case", f"{BASE} ops/s", f"{ZKD} ops/s", "Ratio", f"{BASE} CPU µs", f"{ZKD} CPU µs",
-    "p99 ratio", "Unadjusted ratio", "All rounds", "Target", "Met",
+    "Case", "{} ops/s", f"{ZKD} ops/s", "Ratio", "{} CPU µs", f"{ZKD} CPU µs", "p99 ratio",
+    "Target", "Met",
 )  # fmt: skip
+DISTANT_HEAD = (*HEAD, "{} p50 ms", f"{ZKD} p50 ms", f"Round trip, {{}} / {ZKD} ms")
 OPEN_HEAD = (
-    "Latency", f"{BASE} ms", f"{ZKD} ms", "Ratio", "Target", "Met",
-    f"Generator's delay, {BASE} / {ZKD} ms", "Generator",
+    "Latency", "{} ms", f"{ZKD} ms", "Ratio", "Target", "Met",
+    f"Generator's delay, {{}} / {ZKD} ms", "Generator",
 )  # fmt: skip
 
 
 @dataclass(slots=True)
 class Section:
-    """The rows of one pair of servers or ensembles, and the first warm-up of the JVMs."""
+    """The cases for one number of members, and the rows that have been measured so far."""
 
     members: int
+    cases: Sequence[Case] = ()
+    base: str = BASE
     judged: bool = True
-    further: bool = False
-    warm: WarmUp | None = None
     rows: list[Measured] = field(default_factory=list)
 
     @property
     def title(self) -> str:
-        title = {1: "One server", 3: "Three servers"}.get(self.members, f"{self.members} servers")
-        return f"{title}, further cases" if self.further else title
+        return {1: "One server", 3: "Three servers"}.get(self.members, f"{self.members} servers")
 
+    @property
+    def names(self) -> tuple[str, str]:
+        return self.base, ZKD
 
-def groups(cases: Sequence[Case]) -> dict[bool, list[Case]]:
-    """The cases that share their servers, by whether their workloads are those of `FURTHER`."""
-    workloads = {parse_case(text).workload for text in FURTHER}
-    found: dict[bool, list[Case]] = {}
-    for case in cases:
-        found.setdefault(case.workload in workloads, []).append(case)
-    return found
+    def table(self, head: Sequence[str], lines: Sequence[Sequence[str]], **layout: int) -> str:
+        """A table in whose head `{}` stands for the reference."""
+        return markdown([title.format(self.base) for title in head], lines, **layout)
 
 
 def name(case: Case) -> str:
@@ -98,9 +102,7 @@ def name(case: Case) -> str:
         parts.append(f"{case.size / 1000:g} kB")
     if case.keys != KEYS:
         parts.append(f"{case.keys:,} znodes")
-    if case.evicted_percent:
-        parts.append(f"{case.evicted_percent}% evicted")
-    return ", ".join(parts)
+    return ", ".join(parts + case.conditions)
 
 
 def _range(ratio: Ratio) -> str:
@@ -108,19 +110,34 @@ def _range(ratio: Ratio) -> str:
 
 
 def _target(section: Section, case: Case) -> float | None:
-    targets = {parse_case(text): by_members for text, by_members in TARGETS.items()}
+    known = TARGETS if section.base == BASE else EARLIER_TARGETS
+    targets = {parse_case(text): by_members for text, by_members in known.items()}
     return targets.get(case, {}).get(section.members) if section.judged else None
 
 
-def _flaw(section: Section, row: Measured) -> str:
+def _overloaded(row: Measured) -> list[str]:
+    """The servers that have not sustained the load of an open loop."""
+    return [
+        server
+        for server, runs in row.runs.items()
+        if any(getattr(run, kind).get("p50", 0) > QUEUED_US for run in runs for kind in KINDS)
+    ]
+
+
+def _flaw(row: Measured) -> str:
     """Why a row gets no ratio, or an empty string."""
-    if row.bad or not any(result.ops for result in row.runs[BASE]):
+    runs = [run for results in row.runs.values() for run in results]
+    if row.bad or not all(run.ops for run in runs):
         return "invalid"
-    return "cold" if row.cold or not (section.warm and section.warm.warm) else ""
+    if row.case.workload == "set" and any(run.p50_us < 1000 * row.case.apart_ms for run in runs):
+        return "not delayed"
+    if overloaded := _overloaded(row):
+        return f"not sustained by {' and '.join(overloaded)}"
+    return "cold" if row.cold else ""
 
 
 def _ratio(section: Section, row: Measured, value: Callable[[Result], float]) -> Ratio | None:
-    return None if _flaw(section, row) else row.ratio(BASE, ZKD, value)
+    return None if _flaw(row) else row.ratio(*section.names, value)
 
 
 def _verdict(
@@ -133,24 +150,28 @@ def _verdict(
     return [f"{target:.2f}", met]
 
 
-def _overall(row: Measured) -> float:
-    """The ratio of all rounds together. A median omits rare work, such as a flush or a snapshot."""
-    return sustained_rate(*row.runs[ZKD]) / sustained_rate(*row.runs[BASE])
+def rate_ratio(section: Section, row: Measured) -> float | None:
+    """The ratio of all rounds together. A median would omit rare work, such as a snapshot."""
+    base, zkd = (sustained_rate(*row.runs[server]) for server in section.names)
+    return None if _flaw(row) else zkd / base
 
 
 def cells(section: Section, row: Measured) -> list[str]:
-    """One line of the table. A row that is cold or has wrong answers gets no ratio."""
-    rate = _ratio(section, row, sustained_rate)
-    others = [_ratio(section, row, value) for value in (p99, lambda result: result.ops_per_s)]
-    return [
+    """One line of the table. A row with a flaw gets no ratio."""
+    ratio = rate_ratio(section, row)
+    each, tail = _ratio(section, row, sustained_rate), _ratio(section, row, p99)
+    line = [
         name(row.case),
-        *(f"{row.median(server, sustained_rate):,.0f}" for server in (BASE, ZKD)),
-        _range(rate) if rate else _flaw(section, row),
-        *(f"{row.median(server, cpu_us) / section.members:,.1f}" for server in (BASE, ZKD)),
-        *(f"{one.median:.2f}" if one else "-" for one in others),
-        f"{_overall(row):.2f}" if rate else "-",
-        *_verdict(rate and rate.median, _target(section, row.case)),
+        *(f"{sustained_rate(*row.runs[server]):,.0f}" for server in section.names),
+        f"{ratio:.2f} ({each.least:.2f} to {each.greatest:.2f})" if each else _flaw(row),
+        *(f"{cpu_us(*row.runs[server]) / section.members:,.1f}" for server in section.names),
+        f"{tail.median:.2f}" if tail else "-",
+        *_verdict(ratio, _target(section, row.case)),
     ]
+    if row.case.apart_ms:
+        line += [f"{row.median(s, lambda run: run.p50_us) / 1000:.2f}" for s in section.names]
+        line.append(" / ".join(f"{row.round_trips_ms[server]:.2f}" for server in section.names))
+    return line
 
 
 def _figure(kind: str, figure: str) -> Callable[[Result], float]:
@@ -161,13 +182,13 @@ def _latency_cells(section: Section, row: Measured, kind: str, figure: str) -> l
     latency, delay = _figure(kind, figure), _figure("delays", figure)
     ratio = _ratio(section, row, latency)
     target = _target(section, row.case) if figure in JUDGED_FIGURES else None
-    late = [s for s in (BASE, ZKD) if row.median(s, delay) > LATE_SHARE * row.median(s, latency)]
+    late = [s for s in section.names if row.median(s, delay) > LATE_SHARE * row.median(s, latency)]
     return [
         f"{kind}, {figure}",
-        *(f"{row.median(server, latency) / 1000:,.2f}" for server in (BASE, ZKD)),
-        _range(ratio) if ratio else _flaw(section, row),
+        *(f"{row.median(server, latency) / 1000:,.2f}" for server in section.names),
+        _range(ratio) if ratio else _flaw(row),
         *_verdict(ratio and ratio.median, target, operator.le),
-        " / ".join(f"{row.median(server, delay) / 1000:,.2f}" for server in (BASE, ZKD)),
+        " / ".join(f"{row.median(server, delay) / 1000:,.2f}" for server in section.names),
         f"LATE for {' and '.join(late)}" if late else "on time",
     ]
 
@@ -176,65 +197,62 @@ def lines(section: Section, row: Measured) -> list[list[str]]:
     """The lines of a row in its table: one for a rate, and one for each latency of an open loop."""
     if row.case.workload != OPEN:
         return [cells(section, row)]
-    kinds = ("reads", "writes")
-    return [_latency_cells(section, row, kind, figure) for kind in kinds for figure in FIGURES]
+    return [_latency_cells(section, row, kind, figure) for kind in KINDS for figure in FIGURES]
 
 
 def _open_loop(section: Section, row: Measured) -> str:
-    first = row.runs[BASE][0]
+    first, *others = row.runs[section.base]
     seconds = first.ops / (first.ops_per_s or 1)
-    cores = [row.median(s, lambda result: result.load_cpu_s / result.load_s) for s in (BASE, ZKD)]
+    cores = [row.median(s, lambda result: result.load_cpu_s / result.load_s) for s in section.names]
     return (
-        f"Open loop of {row.case.conns} sessions: {len(row.runs[BASE])} rounds of {seconds:.0f} s, "
+        f"Open loop of {row.case.conns} sessions: {1 + len(others)} rounds of {seconds:.0f} s, "
         f"each with {first.writes['count']:,} writes and {first.reads['count']:,} reads. "
-        f"{BASE} ZooKeeper used {cores[0]:.2f} cores, and {ZKD} used {cores[1]:.2f}. "
+        f"{section.base} used {cores[0]:.2f} cores, and {ZKD} used {cores[1]:.2f}. "
         "The latencies include the generator's delay. It was LATE where that delay is more than "
-        f"{LATE_SHARE:.0%} of the figure.\n\n{markdown(OPEN_HEAD, lines(section, row))}"
+        f"{LATE_SHARE:.0%} of the figure.\n\n{section.table(OPEN_HEAD, lines(section, row))}"
     )
 
 
 def mean(section: Section) -> str:
     """The sentence with the geometric mean of the published cases, which needs all of them."""
-    found = {row.case: _ratio(section, row, sustained_rate) for row in section.rows}
-    ratios = [ratio.median for text in PUBLISHED if (ratio := found.get(parse_case(text)))]
+    found = {row.case: rate_ratio(section, row) for row in section.rows}
+    ratios = [ratio for text in PUBLISHED if (ratio := found.get(parse_case(text)))]
     if len(ratios) < len(PUBLISHED):
         return f"No geometric mean: {len(ratios)} of the {len(PUBLISHED)} cases have a ratio."
-    value = math.prod(ratios) ** (1 / len(ratios))
-    target, met = _verdict(value, MEAN_TARGETS.get(section.members) if section.judged else None)
+    value, is_judged = geometric_mean(ratios), section.judged and section.base == BASE
+    target, met = _verdict(value, MEAN_TARGETS.get(section.members) if is_judged else None)
     verdict = "" if target == "-" else f" Target: {target}. Met: {met}."
-    published = set(map(parse_case, PUBLISHED))
-    overall = math.prod(_overall(row) for row in section.rows if row.case in published)
-    return (
-        f"Geometric mean over all rounds: {overall ** (1 / len(ratios)):.2f}. "
-        f"Geometric mean of the {len(ratios)} cases: {value:.2f}.{verdict}"
-    )
+    return f"Geometric mean of the {len(ratios)} cases: {value:.2f}.{verdict}"
 
 
 def _results(section: Section) -> str:
-    rates = [cells(section, row) for row in section.rows if row.case.workload != OPEN]
+    rates = [row for row in section.rows if row.case.workload != OPEN]
     parts = [f"### {section.title}"]
-    parts += [markdown(HEAD, rates)] if rates else []
-    parts += [] if section.further else [mean(section)]
+    if near := [cells(section, row) for row in rates if not row.case.apart_ms]:
+        parts += [section.table(HEAD, near), mean(section)]
+    if distant := [cells(section, row) for row in rates if row.case.apart_ms]:
+        parts.append(section.table(DISTANT_HEAD, distant))
     parts += [_open_loop(section, row) for row in section.rows if row.case.workload == OPEN]
     return "\n\n".join(parts)
 
 
 def thread_cells(section: Section, row: Measured) -> list[str]:
     """The busiest thread of each server in its median round."""
-    middle = [sorted(row.runs[s], key=thread_us)[len(row.runs[s]) // 2] for s in (BASE, ZKD)]
+    middle = [sorted(row.runs[s], key=thread_us)[len(row.runs[s]) // 2] for s in section.names]
     ratio = _ratio(section, row, thread_us)
     return [
         name(row.case),
         # The kernel cuts a name after 15 bytes, and so within the brackets of zkd's titles.
         *(re.sub(r" \[\S*", "", result.thread_name) or "-" for result in middle),
         *(f"{thread_us(result):,.1f}" for result in middle),
-        _range(ratio) if ratio else _flaw(section, row) or "-",
+        _range(ratio) if ratio else _flaw(row) or "-",
     ]
 
 
 def _threads(section: Section) -> str:
-    head = ["Case", f"{BASE} thread", f"{ZKD} thread", f"{BASE} µs", f"{ZKD} µs", "Ratio"]
-    table = markdown(head, [thread_cells(section, row) for row in section.rows], text_columns=3)
+    head = ["Case", "{} thread", f"{ZKD} thread", "{} µs", f"{ZKD} µs", "Ratio"]
+    rows = [thread_cells(section, row) for row in section.rows]
+    table = section.table(head, rows, text_columns=3)
     return (
         f"### Busiest thread: {section.title.lower()}\n\n"
         f"The CPU time per operation of the thread that used the most, in any member.\n\n{table}"
@@ -246,24 +264,27 @@ def _deferred(result: Result) -> float:
 
 
 def _evidence(section: Section) -> str:
-    head = ["Case", f"{BASE} warm-up", f"{ZKD} warm-up", f"{BASE} rounds"]
-    head += [f"{BASE} deferred CPU", f"{ZKD} deferred CPU"]
+    head = ["Case", "New JVMs", "{} warm-up", f"{ZKD} warm-up", "{} rounds", "Apache snapshots"]
+    head += ["{} deferred CPU", f"{ZKD} deferred CPU"]
     table = [
         [
             name(row.case),
-            *(str(row.warm_ups[server]) for server in (BASE, ZKD)),
-            " ".join(f"{result.ops_per_s:,.0f}" for result in row.runs[BASE]),
-            *(f"{row.median(server, _deferred):.0%}" for server in (BASE, ZKD)),
+            str(row.jvms or "-"),
+            *(str(row.warm_ups[server]) for server in section.names),
+            " ".join(f"{result.ops_per_s:,.0f}" for result in row.runs[section.base]),
+            str(sum(result.snapshots for result in row.runs[section.base])),
+            *(f"{row.median(server, _deferred):.0%}" for server in section.names),
         ]
         for row in section.rows
     ]
     return (
         f"### Warm-up: {section.title.lower()}\n\n"
-        "Each warm-up has its duration and the rates of its last windows. "
-        f"{BASE} ZooKeeper first ran a mixed load for {section.warm}.\n\n{markdown(head, table)}"
+        "Each warm-up has its duration and the rates of its last windows. The snapshots are those "
+        f"of all members in the rounds.\n\n{section.table(head, table)}"
     )
 
 
 def report(sections: Sequence[Section]) -> str:
     """The tables for the manual, the busiest threads, and the evidence of warm servers."""
-    return "\n\n".join(part(one) for part in (_results, _threads, _evidence) for one in sections)
+    parts = (_results, _threads, _evidence)
+    return "\n\n".join(part(one) for part in parts for one in sections if one.rows)

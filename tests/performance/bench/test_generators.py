@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 import time
+import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -93,6 +94,17 @@ def test_zkbench_counts_right_answers(workload: str) -> None:
 def test_zkbench_checks_data_of_any_size(size: int) -> None:
     with fake_server() as server:
         assert zkbench(server.port, "mixed", size=size).bad == 0
+
+
+@needs_compiler
+def test_values_do_not_repeat_among_znodes_or_runs() -> None:
+    values = []
+    for _ in range(2):
+        with fake_server() as server:
+            generator.run(f"127.0.0.1:{server.port}", Case("populate", 1, 1, 1000, 10), Timing())
+            values += [node.data for node in server.nodes.values() if len(node.data) == 1000]
+    assert len(values) > 20
+    assert len(zlib.compress(b"".join(sorted(values)), 9)) > 0.98 * 1000 * len(values)
 
 
 @needs_compiler

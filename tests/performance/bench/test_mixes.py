@@ -83,6 +83,21 @@ def test_a_server_gives_the_expected_replies_and_nothing_is_left(server, applica
     assert server.client().exists(mixes.ROOT) is None
 
 
+def test_a_written_value_differs_in_each_session_and_lap(server, tmp_path):
+    right = mixes.Step(wire.EXISTS, wire.watched("/"), 68)
+    request = wire.create("/varied-", b"$$$$" + b"0" * 28, wire.OPEN, wire.SEQUENTIAL)
+    steps = (right, right, mixes.Step(wire.CREATE, request, -1))
+    (tmp_path / "script").write_bytes(b"".join(wire.vector([one.encoded(1)]) for one in steps))
+    options = ("--script", str(tmp_path / "script"))
+    client = server.client()
+    while len(names := [name for name in client.get_children("/") if "varied" in name]) < 10:
+        assert not generator.run(
+            server.hosts, Case("script", 2), Timing(0.1, 0), options=options
+        ).bad
+    assert len({client.get(f"/{name}")[0] for name in names}) == len(names)
+    assert b"$$$$" in mixes.script("solr", 3)
+
+
 @pytest.mark.parametrize(
     ("change", "kind"),
     [({"err": wire.NO_NODE}, "error"), ({"length": 5}, "format"), ({"begins": b"x"}, "data")],

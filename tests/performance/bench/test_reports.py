@@ -4,18 +4,29 @@ from __future__ import annotations
 
 import os
 import random
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
-from tests.performance.bench import bulk, growth, rounds, servers, targets, warmth
+from tests.performance.bench import (
+    bulk,
+    growth,
+    releases,
+    rounds,
+    servers,
+    settling,
+    targets,
+    warmth,
+)
 from tests.performance.bench.bulk import Bulk
 from tests.performance.bench.compare import Contender, Ratio, Row, rate, table
 from tests.performance.bench.fake import fake_server
 from tests.performance.bench.generator import BenchError, Case, Result, Timing, build, parse_case
 from tests.performance.bench.growth import Grown, znodes
+from tests.performance.bench.releases import Spent
 from tests.performance.bench.rounds import Measured
-from tests.performance.bench.targets import BASE, ZKD, Section
+from tests.performance.bench.targets import BASE, EARLIER, ZKD, Section
 from tests.performance.bench.warmth import WarmUp
 
 # ---- The arithmetic of a comparison
@@ -45,6 +56,8 @@ def test_ratio_of_nothing_is_none() -> None:
         ("set@64", Case("set", 64, 1)),
         ("create-delete@8x100:1024", Case("create-delete", 8, 100, 1024)),
         ("get@64x1:1000:100000", Case("get", 64, 1, 1000, 100_000)),
+        ("set@64x1:100:1000000/5%", Case("set", 64, 1, 100, 10**6, evicted_percent=5)),
+        ("set@1x1/30ms", Case("set", 1, 1, apart_ms=30)),
     ],
 )
 def test_case_in_its_text_form(text: str, case: Case) -> None:
@@ -108,6 +121,8 @@ def test_only_a_clear_rise_of_the_rounds_counts():
     assert not warmth.rising([99, 95, 97, 90, 85, 80, 72, 75, 70])
     assert not warmth.rising([90, 91, 92, 93, 94, 95, 96, 97, 98])
     assert not warmth.rising([70, 101, 72, 80, 90, 85, 95, 99, 97])
+    assert warmth.rising([70, 80, 90])
+    assert not warmth.rising([70, 95, 90])
     dice = random.Random(1)
     noise = [[dice.uniform(85, 115) for _ in range(9)] for _ in range(1000)]
     assert sum(map(warmth.rising, noise)) < 20
@@ -124,14 +139,14 @@ def loaded(rate, **changes):
 
 def line(apache=(1000,) * 9, zkd=1200, *, members=1, case="set@64x1", first=WARM, own=WARM, bad=0):
     runs = {BASE: [loaded(rate) for rate in apache], ZKD: [loaded(zkd, bad=bad)] * 9}
-    row = Measured(parse_case(case), runs, {BASE: own, ZKD: WARM})
-    return targets.cells(Section(members, warm=first), row)
+    row = Measured(parse_case(case), runs, {BASE: own, ZKD: WARM}, jvms=first)
+    return targets.cells(Section(members), row)
 
 
 def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
     assert line(zkd=1300, members=3) == [
         "set 64x1", "1,000", "1,300", "1.30 (1.30 to 1.30)", "100.0", "76.9", "1.00", "1.30",
-        "1.30", "1.30", "yes",
+        "yes",
     ]  # fmt: skip
     assert line(zkd=1190)[-2:] == ["1.20", "NO"]
     assert line(case="ephemeral@64x1", members=3)[-2:] == ["-", "-"]
@@ -148,44 +163,61 @@ def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
 )
 def test_a_cold_or_wrong_row_has_no_ratio(why, shown):
     cells = line(**why)
-    assert (cells[3], *cells[6:9], cells[10]) == (shown, "-", "-", "-", "-")
+    assert (cells[3], cells[6], cells[8]) == (shown, "-", "-")
 
 
 def measured(case, apache, zkd):
     return Measured(parse_case(case), {BASE: apache, ZKD: zkd}, {BASE: WARM, ZKD: WARM})
 
 
-def test_rare_work_counts_in_the_ratio_of_all_rounds():
+def test_rare_work_counts_in_the_ratio():
     row = measured("set", [loaded(1000)] * 3, [loaded(1000), loaded(400), loaded(1000)])
-    cells = targets.cells(Section(3, warm=WARM), row)
-    assert (cells[3], cells[8]) == ("1.00 (0.40 to 1.00)", "0.80")
+    assert targets.cells(Section(3), row)[1:4] == ["1,000", "800", "0.80 (0.40 to 1.00)"]
 
 
 def test_the_geometric_mean_needs_the_published_cases_and_takes_no_other():
     rates = dict.fromkeys(targets.PUBLISHED, 1000) | {"set@1x1": 250, "clickhouse@3": 9000}
+    rates["set@1x1/30ms"] = 9000
     rows = [measured(case, [loaded(1000)], [loaded(rate)]) for case, rate in rates.items()]
-    section = Section(3, warm=WARM, rows=rows)
+    section = Section(3, rows=rows)
     assert targets.mean(section).endswith("16 cases: 0.92. Target: 1.00. Met: NO.")
     rows[0].runs[ZKD][0] = loaded(1000, bad=1)
     assert "15 of the 16" in targets.mean(section)
 
 
-def test_the_further_cases_share_no_server_with_the_published_ones():
-    groups = targets.groups(list(map(parse_case, targets.TARGETS)))
-    assert list(groups.values()) == [
-        list(map(parse_case, cases)) for cases in (targets.PUBLISHED, targets.FURTHER)
-    ]
+def test_each_size_of_tree_and_value_has_its_own_servers():
+    groups = rounds.stages(list(map(parse_case, targets.TARGETS))).values()
+    assert [len(cases) for cases in groups] == [13, 1, 1, 1, 1, 1, 4]
+    assert all(len({(case.size, case.keys) for case in cases}) == 1 for cases in groups)
+
+
+def test_distant_members_show_their_latency_and_have_a_target_for_each_reference():
+    def distant(base, zkd_us):
+        runs = {base: [loaded(1000, p50_us=61_000)], ZKD: [loaded(1300, p50_us=zkd_us)]}
+        row = Measured(parse_case("set@64x1/30ms"), runs, {}, {base: 30.01, ZKD: 30.04})
+        return targets.cells(Section(3, base=base), row)
+
+    assert distant(EARLIER, 33_000)[7:] == ["1.25", "yes", "61.00", "33.00", "30.01 / 30.04"]
+    assert distant(BASE, 33_000)[7:9] == ["-", "-"]
+    assert distant(BASE, 29_000)[3] == "not delayed"
+
+
+def paced(reads, writes, delays):
+    kinds = {"reads": reads, "writes": writes, "delays": delays}
+    figures = {k: dict(zip(targets.FIGURES, us, strict=True)) for k, us in kinds.items()}
+    return [loaded(1000, **figures)]
+
+
+def test_an_open_loop_that_is_not_sustained_in_one_round_gets_no_ratio():
+    quick, queued = (paced([100] * 4, [us] * 4, [1] * 4) for us in (9_000, 60_000))
+    found = targets.lines(Section(3), measured("open@64", quick * 2 + queued, quick * 3))
+    assert {(cells[3], cells[5]) for cells in found} == {("not sustained by Apache", "-")}
 
 
 def test_an_open_loop_has_verdicts_on_its_tail_and_names_a_late_generator():
-    def paced(reads, writes, delays):
-        kinds = {"reads": reads, "writes": writes, "delays": delays}
-        figures = {k: dict(zip(targets.FIGURES, us, strict=True)) for k, us in kinds.items()}
-        return [loaded(1000, **figures)]
-
     apache = paced((100, 1000, 2000, 8000), (900, 4000, 5000, 9000), (10, 20, 30, 40))
     zkd = paced((200, 500, 2000, 9000), (900, 4000, 5000, 9000), (10, 200, 300, 400))
-    found = targets.lines(Section(3, warm=WARM), measured("open@64", apache, zkd))
+    found = targets.lines(Section(3), measured("open@64", apache, zkd))
     assert found[1] == [
         "reads, p99", "1.00", "0.50", "0.50 (0.50 to 0.50)", "1.00", "yes", "0.02 / 0.20",
         "LATE for zkd",
@@ -198,7 +230,7 @@ def test_the_busiest_thread_is_that_of_the_median_round():
     threads = ((0.09, "GC Thread#0"), (0.02, "SyncThread:1"), (0.01, "CommitProcessor"))
     apache = [loaded(1000, thread_cpu_s=used, thread_name=name) for used, name in threads]
     zkd = [loaded(2000, thread_cpu_s=0.06, thread_name="zkd: storage [1 (side thread)")] * 3
-    assert targets.thread_cells(Section(3, warm=WARM), measured("set", apache, zkd))[1:] == [
+    assert targets.thread_cells(Section(3), measured("set", apache, zkd))[1:] == [
         "SyncThread:1", "zkd: storage (side thread)", "20.0", "30.0", "1.50 (0.33 to 3.00)",
     ]  # fmt: skip
 
@@ -216,31 +248,46 @@ def test_the_timers_of_an_idle_server_are_not_deferred_work():
 
 
 @pytest.mark.suite("scale")
-def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):
+def test_each_kind_of_case_becomes_a_row(monkeypatch):
     build()
     monkeypatch.setattr(warmth, "CASE", warmth.Rule(span=0, min_s=0, max_s=0))
     monkeypatch.setattr(warmth, "steady", lambda *_: True)
-    monkeypatch.setattr(rounds, "QUIET", ("--quiet", "0.01"))
-    texts = ("set@2x1:200000:10", "open@2:100:20", "create@2x1", "delete@1x8:100:1500")
-    cases, timing = list(map(parse_case, texts)), Timing(0.05, 0.05)
-    with fake_server() as one, fake_server() as other:
-        both = [
-            Contender(name, f"127.0.0.1:{server.port}", str(os.getpid()))
-            for name, server in ((BASE, one), (ZKD, other))
-        ]
-        found = list(rounds.rows(both, cases, timing, 1, lambda _: None, Timing(0.1, 0.05)))
-        assert not [path for path in other.nodes if path.startswith(("/zkbench-2", "/zkbench-1"))]
-        assert not [path for path in other.nodes if path.startswith("/zkbench-new/new")]
+    monkeypatch.setattr(settling, "IDLE_SAMPLES", 1)
+    monkeypatch.setattr(settling, "rest", lambda _: None)  # the servers are in this process
+    texts = ("set@2x1:200000:10", "open@2:100:20", "create@2x1:100:20", "delete@1x8:100:1500")
+    found = []
+    for cases in rounds.stages(list(map(parse_case, texts))).values():
+        with fake_server() as one, fake_server() as other:
+            both = [
+                Contender(name, f"127.0.0.1:{server.port}", str(os.getpid()))
+                for name, server in ((BASE, one), (ZKD, other))
+            ]
+            found += rounds.rows(both, cases, Timing(0.05, 0.05), 1, print, Timing(0.1, 0.05))
+            assert not [path for path in other.nodes if path.startswith("/zkbench-new/new")]
     for row in found:
         (run,) = row.runs[ZKD]
         assert row.bad == 0
         assert run.load_ops >= max(run.ops, 1)
         assert run.load_cpu_s > 0
     assert found[-1].runs[ZKD][0].ops >= 1500
-    text = targets.report([Section(1, warm=WARM, rows=found)])
+    text = targets.report([Section(1, rows=found)])
     assert "| set 2x1, 200 kB, 10 znodes |" in text
-    assert "100 writes and 1,000 reads" in text
+    assert "30 writes and 300 reads" in text
     assert "| delete by multis, 1,500 znodes |" in text
+
+
+# ---- Two installations of zkd
+
+
+def test_the_cost_of_a_release_is_that_of_all_rounds_and_processes():
+    def spent(ops, peer_s, **changes):
+        return Spent(Counter(peer=peer_s, other=0.003), 6000, ops, **changes)
+
+    earlier, later = [spent(100, 0.027)] * 2, [spent(100, 0.027), spent(300, 0.027)]
+    cells = releases.cells(Case("set"), earlier, later, 3)
+    assert cells[1:7] == ["100.0", "50.0", "0.500", "1.00 0.33", "0.0 / 0.0", "90.0 / 45.0"]
+    assert cells[-2:] == ["20 / 10", "200 / 400"]
+    assert releases.cells(Case("set"), earlier, [spent(100, 1, bad=1)] * 2, 3)[3] == "invalid"
 
 
 # ---- Bulk changes

@@ -55,12 +55,13 @@ def steady(rates: Sequence[float], span: int) -> bool:
 
 
 def rising(rates: Sequence[float]) -> bool:
-    """Whether the last third of the measured rounds is clearly faster than the first third."""
+    """Whether each third of the measured rounds is faster than the one before, and clearly so."""
     third = len(rates) // 3
-    if third < 2:
+    if not third:
         return False
-    first, last = rates[:third], rates[-third:]
-    return min(last) > max(first) and median(last) > CLEAR_GAIN * median(first)
+    first, middle, last = rates[:third], rates[third:-third], rates[-third:]
+    is_ordered = min(last) > max(first) and median(first) < median(middle) < median(last)
+    return is_ordered and median(last) > CLEAR_GAIN * median(first)
 
 
 def warm_up(

@@ -57,7 +57,6 @@ enum { XID_EVENT = -1, XID_AUTH = -4, EVENT_CHANGED = 3, STATE_CONNECTED = 3 };
 enum { STAT_BYTES = 68, PASSWORD_BYTES = 16, PATH_MAX_BYTES = 1024, SERVERS_MAX = 16 };
 enum { PER_GROUP = 1000, LISTED_CHILDREN = 10, MULTI_SETS = 5, DRAIN_SECONDS = 30 };
 enum { MULTI_MAX_BYTES = 900000, CREATE_OVERHEAD_BYTES = 64 };   /* within jute.maxbuffer */
-enum { QUIET_SAMPLE_MS = 40, QUIET_PERCENT = 10 };
 #define FRAME_MAX (256u << 20)
 #define NS 1000000000ull
 
@@ -71,7 +70,7 @@ static const char *const BAD_NAMES[BAD_KINDS] = { "order", "error", "zxid", "dat
 static struct {
 	const char *servers, *workload, *root, *pids, *label, *tls, *script, *auth, *acl, *told;
 	int conns, depth, size, keys, batch, timeout_ms, opening, read_rate, write_rate;
-	double seconds, warmup, reads, quiet, deferred;
+	double seconds, warmup, reads;
 	uint64_t seed;
 	bool json, no_setup, pause;
 } opt = {
@@ -79,7 +78,7 @@ static struct {
 	.acl = "world:anyone",
 	.conns = 8, .depth = 1, .size = 100, .keys = 10000, .batch = 100, .timeout_ms = 30000,
 	.opening = 40, .seconds = 5, .warmup = 1, .reads = 0.9, .seed = 1,
-	.read_rate = 10000, .write_rate = 1000,
+	.read_rate = 3000, .write_rate = 300,
 };
 
 static uint64_t bad[BAD_KINDS];
@@ -284,24 +283,10 @@ static struct usage server_usage(bool memory)
 	return u;
 }
 
-/* Wait until the server is idle, for at most --quiet seconds, and return its CPU time. */
-static double await_quiet(void)
-{
-	double used = server_usage(false).cpu_s;
-	for (uint64_t limit = now_ns() + (uint64_t)(opt.quiet * 1e9); now_ns() < limit;) {
-		double before = used;
-		usleep(QUIET_SAMPLE_MS * 1000);
-		used = server_usage(false).cpu_s;
-		if ((used - before) * 1000 < QUIET_SAMPLE_MS * QUIET_PERCENT / 100.0)
-			break;
-	}
-	return used;
-}
-
 #include "threads.h"
 
 /* The whole load, from the first request of the warm-up to the last reply, and the CPU time that
- * the server used afterwards until it was idle. Set-up and clean-up are not part of it. */
+ * the server used in the pause after it. Set-up and clean-up are not part of it. */
 static struct {
 	uint64_t began, ops;
 	double seconds, cpu_s, trailing_cpu_s;
@@ -320,15 +305,10 @@ static void pause_at(const char *moment)
 static void load_begin(void)
 {
 	pause_at("begin");
-	load.cpu_s = -await_quiet();
+	load.cpu_s = -server_usage(false).cpu_s;
 	load.threads = server_threads();
 	load.began = now_ns();
 	load.on = true;
-}
-
-static void await_deferred(void)
-{
-	usleep((useconds_t)(opt.deferred * 1e6));
 }
 
 static void load_end(void)
@@ -338,8 +318,7 @@ static void load_end(void)
 	double used = server_usage(false).cpu_s;
 	load.cpu_s += used;
 	pause_at("end");
-	await_deferred();
-	load.trailing_cpu_s = await_quiet() - used;
+	load.trailing_cpu_s = server_usage(false).cpu_s - used;
 	load.busiest = busiest_since(load.threads);
 }
 
@@ -1779,7 +1758,6 @@ static struct window run_connect(struct phase *p)
 
 static void report(const struct window *w, uint64_t ops)
 {
-	await_quiet();   /* after the clean-up */
 	double rate = w->seconds > 0 ? (double)ops / w->seconds : 0;
 	double per = ops && *opt.pids ? w->server_cpu_s * 1e5 / (double)ops : 0;
 	double share = w->seconds > 0 ? w->own_cpu_s / w->seconds : 0;
@@ -1847,14 +1825,12 @@ static const char USAGE[] =
 	"  --keys N       nodes that are read and written (10000)\n"
 	"  --seconds S    measured time (5)        --warmup S   time before it (1)\n"
 	"  --reads R      mixed: share of getData (0.9)\n"
-	"  --read-rate N  open: getData a second (10000)   --write-rate N   setData a second (1000)\n"
+	"  --read-rate N  open: getData a second (3000)   --write-rate N   setData a second (300)\n"
 	"  --told FILE    write the path, mzxid and version that the replies showed last for each key\n"
 	"  --batch N      populate, cleanup: nodes in one multi (100)\n"
 	"  --script FILE  script: the requests and their expected replies, as script.h describes\n"
 	"  --root PATH    where the nodes live (/zkbench)\n"
 	"  --pids P,...   the server's processes, for CPU and memory; descendants are included\n"
-	"  --quiet S      before and after the load, wait up to S seconds for --pids to be idle (0)\n"
-	"  --deferred S   the server may start deferred work up to S seconds after a write (0)\n"
 	"  --pause        before and after the load, print begin or end, and wait for a byte of input\n"
 	"  --timeout MS   session timeout asked for (30000)\n"
 	"  --opening N    sessions being opened at a time (40)\n"
@@ -1876,8 +1852,8 @@ static void parse(int argc, char **argv)
 		{ "batch", 1, 0, 'b' }, { "root", 1, 0, 'p' }, { "pids", 1, 0, 'P' },
 		{ "timeout", 1, 0, 'T' }, { "opening", 1, 0, 'o' }, { "no-setup", 0, 0, 'n' },
 		{ "seed", 1, 0, 'S' }, { "label", 1, 0, 'l' }, { "json", 0, 0, 'j' },
-		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' }, { "quiet", 1, 0, 'q' },
-		{ "deferred", 1, 0, 'D' }, { "auth", 1, 0, 'a' }, { "acl", 1, 0, 'A' },
+		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' },
+		{ "auth", 1, 0, 'a' }, { "acl", 1, 0, 'A' },
 		{ "read-rate", 1, 0, 'R' }, { "write-rate", 1, 0, 'W' }, { "told", 1, 0, 'L' },
 		{ "pause", 0, 0, 'U' }, { "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
 	};
@@ -1903,8 +1879,6 @@ static void parse(int argc, char **argv)
 		case 'j': opt.json = true; break;
 		case 'x': opt.tls = optarg; break;
 		case 'f': opt.script = optarg; break;
-		case 'q': opt.quiet = atof(optarg); break;
-		case 'D': opt.deferred = atof(optarg); break;
 		case 'a': opt.auth = optarg; break;
 		case 'A': opt.acl = optarg; break;
 		case 'R': opt.read_rate = atoi(optarg); break;
@@ -1917,7 +1891,7 @@ static void parse(int argc, char **argv)
 	}
 	if (optind != argc || opt.conns < 1 || opt.depth < 1 || opt.size < 0 || opt.size > 1000000 ||
 			opt.keys <= MULTI_SETS || opt.keys > 100000 * PER_GROUP || opt.batch < 1 ||
-			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 || opt.quiet < 0 ||
+			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 ||
 			opt.read_rate < 0 || opt.write_rate < 0 || !paced_rate() || strlen(opt.root) > 256) {
 		fputs(USAGE, stderr);
 		exit(2);
@@ -2055,7 +2029,6 @@ int main(int argc, char **argv)
 		snprintf(top, sizeof top, "%s/new", opt.root);
 		remove_tree(top, false);
 		lat = kept;
-		await_deferred();
 	}
 	report(&w, ops);
 	return bad_total() ? 1 : 0;
