@@ -44,6 +44,7 @@ GROUP = "zkd"
 MODULES = """
 zkd/base/checksums.py
 zkd/base/failpoints.py
+zkd/base/pieces.py
 zkd/base/bus/messages.py
 zkd/base/bus/shared.py
 zkd/base/bus/sockets.py

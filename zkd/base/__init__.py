@@ -6,5 +6,5 @@
     system/    files, sockets, users and other services of the operating system
 
 The modules beside them hold the bounds on memory, errors, fail points, system calls, and small
-functions on text and numbers.
+functions on text, bytes and numbers.
 """

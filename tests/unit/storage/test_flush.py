@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from contextlib import closing
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import apsw
@@ -17,6 +18,7 @@ from zkd.storage import formats
 from zkd.storage.treefile.changes import Changes
 from zkd.storage.treefile.counters import KEEP, ROOM, TopCounters
 from zkd.storage.treefile.noderows import RANGE_NAMES, ROWS_AT_ONCE, NodeRows
+from zkd.storage.treefile.sums import intact
 from zkd.storage.treefile.writer import RUN, SAMPLED, in_order
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, Effect
@@ -148,6 +150,29 @@ def test_new_nodes_are_written_also_where_there_was_one_before(
     assert found == expected
     assert rows.count == len(expected)
     assert rows.size == sum(len("/a/") + len(name) + len(data) for name, data in expected.items())
+
+
+@pytest.mark.parametrize("form", [1, formats.TREE])
+def test_overwriting_rows_keeps_the_totals_without_a_query(form: int) -> None:
+    db = apsw.Connection(":memory:")
+    db.execute(formats.TREES[form].tables)
+    rows = NodeRows(db, TopCounters("[1000, []]"))
+    values = [None, b"", b"abc", b"xyz", memoryview(bytes(9000))]
+    pairs = list(product((CREATED, CHANGED), values, [*values, b"the total grows"]))
+    rows.write([(CREATED, f"/é/{n}", STAT, old, b"acl") for n, (_, old, _) in enumerate(pairs)], 0)
+    statements = []
+    db.exec_trace = lambda cursor, sql, values: statements.append(sql) or True
+    changes = [(kind, f"/é/{n}", STAT, new, None) for n, (kind, _, new) in enumerate(pairs)]
+    changes.append((CHANGED, "/without a row", STAT, b"data"))
+    rows.write([change[: 5 if change[0] == CREATED else 4] for change in changes], 0)
+    assert not [sql for sql in statements if "SELECT" in sql]
+    columns = "parent || '/' || name, data, stat, acl, data_sum, stat_sum, acl_sum"
+    found = db.execute(f"SELECT {columns} FROM node ORDER BY CAST(name AS INTEGER)").fetchall()
+    assert all(intact(row[0], row[1:]) for row in found)
+    expected = [(new, None if kind == CREATED else b"acl") for kind, _, new in pairs]
+    assert [(row[1], row[3]) for row in found] == expected
+    assert rows.count == len(pairs)
+    assert rows.size == sum(len(row[0]) + len(row[1] or b"") for row in found)
 
 
 @pytest.mark.parametrize("spared", [(), (7,), (0, 3 * RANGE_NAMES - 1), range(1, 40, 2)])

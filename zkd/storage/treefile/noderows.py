@@ -1,7 +1,7 @@
 """Writes a batch of changed znodes to the tree file with as few statements as possible.
 
-Keeping the tree's total size current costs a lookup of each row's old data. A znode created since
-the last batch is inserted without that lookup, unless its path has the row of a deleted znode.
+The tree's total size needs the length of each row's old data. The statement that overwrites a row
+passes that length to an SQL function of `NodeRows`, so the row is looked up only once.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import apsw
 from librt.strings import read_i32_be, read_i64_be
 
 from zkd.base.checksums import adler32
+from zkd.base.pieces import Data
 from zkd.storage.database import VALUES_BYTES
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.schema import PUT_NODE
@@ -20,22 +21,20 @@ from zkd.tree.effects import ACL, CREATED, DELETED, KIND, NEW_STAT, PATH, STAT, 
 from zkd.tree.paths import SiblingRun
 from zkd.tree.stat import AVERSION, CVERSION, CZXID
 
-OLD: Final = (
-    "WITH k(p, n, count, size) AS (VALUES {})"
-    " SELECT total(count), total(size - ifnull(length(data), 0))"
-    " FROM k CROSS JOIN node ON parent = p AND name = n"
-)
-"""The query for how overwriting rows changes the tree's znode count and total size. It takes tuples
-(parent, name, count, size). For those whose row exists, it returns the sum of `count`, and the sum
-of `size` minus the length of the old data."""
 ROWS_AT_ONCE: Final = 32
 """The maximum number of znodes in one INSERT. Batching saves a quarter of the time."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
-PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 INSERT: Final = PUT_NODE.replace("INSERT", "INSERT OR FAIL")
 """A conflict keeps the rows before it, so SQLite need not save pages for undoing the statement."""
 CHILDREN: Final = "FROM node WHERE parent = ? AND name "
 SIZE: Final = "length(name) + ifnull(length(data), 0)"
+PUT: Final = (
+    f"{PUT_NODE} ON CONFLICT(parent, name) DO UPDATE SET data = excluded.data,"
+    " data_sum = excluded.data_sum, stat = excluded.stat, acl = excluded.acl,"
+    " acl_sum = excluded.acl_sum,"
+    f" stat_sum = add_totals(-1, -(length(parent) + 1 + {SIZE}), excluded.stat_sum)"
+)
+"""Writes a whole row, and subtracts the row that it replaces from the totals."""
 COUNT_CHILDREN: Final = f"SELECT count(*), total({SIZE}) {CHILDREN}"
 DELETE_CHILDREN: Final = "DELETE " + CHILDREN
 RANGE: Final = "BETWEEN ? AND ?"
@@ -49,8 +48,10 @@ RANGE_NAMES: Final = 16
 """From this many deleted siblings on, a flush tests whether they are adjacent. Deleting a range
 takes half the time of looking each name up."""
 SET_DATA: Final = (
-    "UPDATE node SET data = ?, data_sum = ?, stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
+    "UPDATE node SET data = ?1, data_sum = ?2, stat = ?3, stat_sum = iif(length(data) IS ?7, ?4,"
+    " add_totals(0, ?7 - ifnull(length(data), 0), ?4)) WHERE parent = ?5 AND name = ?6"
 )
+"""Overwrites a row's data with ?7 bytes, and adds the growth to the totals."""
 SET_ACL: Final = (
     "UPDATE node SET stat = ?, stat_sum = ?, acl = ?, acl_sum = ? WHERE parent = ? AND name = ?"
 )
@@ -68,6 +69,14 @@ class NodeRows:
         self._siblings = SiblingRun()
         self.count = 0
         self.size = 0
+        db.create_scalar_function("add_totals", self._add_totals, 3)
+
+    def _add_totals(self, *arguments: Any) -> Any:
+        """The SQL function that changes the totals. It returns its last argument."""
+        count, size, result = arguments
+        self.count += count
+        self.size += size
+        return result
 
     def write(self, chunk: list[Effect], since: int) -> None:
         """Write effects, at most one for each znode. `since` is the tree file's previous zxid."""
@@ -156,27 +165,20 @@ class NodeRows:
         """Write effects that may overwrite a row, and update the znode count and total size."""
         puts: Values = []
         data_sets: Values = []
-        if_there: list[str | int] = []
+        data: Data
         for entry in entries:
             kind: int = entry[KIND]
-            path: str = entry[PATH]
-            slash = path.rfind("/")
-            parent, name = path[:slash], path[slash + 1 :]
-            count, size = -1, -len(path)
             if kind == CREATED:
                 puts.append(_row(entry, self._siblings))
                 self.count += 1
                 self.size += _size([entry])
             else:
+                path: str = entry[PATH]
                 _, _, raw, data = entry
-                data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name))
-                count, size = 0, 0 if data is None else len(data)
-            if_there += (parent, name, count, size)
-        rows = ",".join(["(?,?,?,?)"] * len(entries))
-        totals: Any = self.db.execute(OLD.format(rows), if_there).fetchone()
-        count_change, size_change = totals
-        self.count += int(count_change)
-        self.size += int(size_change)
+                slash = path.rfind("/")
+                parent, name = path[:slash], path[slash + 1 :]
+                size = 0 if data is None else len(data)
+                data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name, size))
         if puts:
             self.db.executemany(PUT, puts)
         if data_sets:
@@ -188,7 +190,7 @@ def _values_bytes(chunk: list[Effect]) -> int:
     size = 0
     for entry in chunk:
         for value in entry:
-            if isinstance(value, (bytes, str)):
+            if isinstance(value, (bytes, str, memoryview)):
                 size += len(value)
     return size
 
@@ -197,7 +199,7 @@ def _size(created: list[Effect]) -> int:
     """Return the total length of the paths and data in these CREATED effects."""
     size = 0
     path: str
-    data: bytes | None
+    data: Data
     for entry in created:
         _, path, _, data, _ = entry
         size += len(path) + (0 if data is None else len(data))

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkd.base.checksums import adler32, crc32
+from zkd.base.pieces import Data
 
 SEALED: Final = (
     *("format", "id", "generation", "zxid", "digest", "node_count", "data_bytes"),
@@ -19,7 +20,7 @@ SEALED: Final = (
 """The keys of `meta` that its checksum covers."""
 
 
-def sum_of(value: bytes | None) -> int | None:
+def sum_of(value: Data) -> int | None:
     """Return the checksum of a znode's data or ACL; None for NULL."""
     return None if value is None else adler32(value)
 
