@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import random
 import resource
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,7 +20,7 @@ from zkd.base.syscalls import PageCache
 from zkd.storage import database
 from zkd.storage.treefile import reader
 from zkd.storage.treefile.descent import STEPS_MAX, Descent
-from zkd.storage.treefile.prefetch import FETCHES_MAX, Prefetcher
+from zkd.storage.treefile.prefetch import DEBT, FETCHES_MAX, Prefetcher
 from zkd.storage.treefile.reader import TreeReader, open_tree
 
 PATHS = [f"/{number:0100}" for number in range(300)]
@@ -60,12 +62,12 @@ def test_the_disk_turns_prefetching_on_and_a_prefetched_znode_needs_no_disk(
     assert prefetcher.credit > 0
     paths = [*PATHS[::17], "/long"]
     prefetcher.fetch_all(paths)
-    if not prefetcher.credit:
+    if prefetcher.credit <= 0:
         pytest.skip("the temporary directory's file system has no RWF_NOWAIT")
-    prefetcher.note_slow_read()
+    prefetcher.note_slow_read(1.0)
     prefetcher.credit, before = 0, blocks()
     assert all(map(tree.node, paths))
-    assert (blocks(), prefetcher.credit) == (before, 0)
+    assert (blocks(), prefetcher.credit < 0) == (before, True)
 
 
 def test_pages_are_read_in_parallel_within_the_bound(prefetcher, pages):
@@ -79,7 +81,39 @@ def test_a_rare_miss_does_not_double_the_lookups(prefetcher, pages):
     prefetcher.fetch_all(PATHS[:20])
     assert prefetcher.credit > 0
     prefetcher.fetch_all(PATHS[:20])
-    assert prefetcher.credit == 0
+    assert prefetcher.credit <= 0
+
+
+@pytest.mark.parametrize(
+    ("wait_ms", "percent", "pays"),
+    [(0.15, 5, False), (0.15, 60, True), (1, 1, False), (1, 20, True), (10, 100, True)],
+)
+def test_prefetching_is_on_only_while_the_waits_outweigh_it(
+    prefetcher, pages, monkeypatch, wait_ms, percent, pays
+):
+    """A third of the waits are much longer, because the thread has also waited for a CPU."""
+    usages = (SimpleNamespace(ru_inblock=-blocks) for blocks in itertools.count(1))
+    monkeypatch.setattr(resource, "getrusage", lambda _: next(usages))
+    prefetcher.fetch_all(PATHS[:1])
+    cached, chance, prefetched = set(pages.present), random.Random(1), 0
+    prefetcher.credit = -DEBT
+    for _ in range(2000):
+        misses = chance.randrange(100) < percent
+        if prefetcher.credit > 0:
+            prefetched += 1
+            pages.present = set() if misses else set(cached)
+            prefetcher.fetch_all(PATHS[:1])
+        elif misses:
+            prefetcher.note_slow_read(wait_ms / 1000 * chance.choice([1, 1, 30]))
+        else:
+            prefetcher.note_fast_read()
+    assert prefetched > 1800 if pays else prefetched < 150
+
+
+def test_lookups_that_need_no_disk_count_against_prefetching(tree, prefetcher, monkeypatch):
+    monkeypatch.setattr(reader, "SLOW_S", float("inf"))
+    assert all(map(tree.node, PATHS))
+    assert prefetcher.credit == -DEBT
 
 
 def test_the_pages_of_a_long_value_are_read_together(prefetcher, pages):
@@ -160,4 +194,4 @@ def test_a_file_system_without_such_reads_turns_prefetching_off(prefetcher, monk
     monkeypatch.setattr(PageCache, "read", refuse)
     prefetcher.credit = 1
     assert prefetcher.begin(PATHS[0]) is None
-    assert prefetcher.credit == 0
+    assert prefetcher.credit <= 0

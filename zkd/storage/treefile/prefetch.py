@@ -22,9 +22,17 @@ from zkd.storage.database import PAGE_BYTES, descriptor
 from zkd.storage.treefile.descent import OVERFLOW_BYTES, Descent, is_interior
 
 CREDIT: Final = 2000
-"""Prefetching ends after this many requests in a row that have needed nothing from the disk."""
+"""The highest credit. A request that needs no lookup costs 1 while prefetching is on."""
+DEBT: Final = 2000
+"""The credit's lowest value below 0. A few misses do not make up for it."""
 NEEDLESS_COST: Final = 100
-"""A fetch whose pages were all in memory counts as this many requests: it costs a second lookup."""
+"""The cost of a lookup whose pages are all in memory, which prefetching would repeat in vain."""
+FETCH_S: Final = 0.00005
+"""The CPU time of a fetch. A miss earns NEEDLESS_COST for each such time that the disk takes."""
+WAIT_MAX_S: Final = FETCH_S * CREDIT / NEEDLESS_COST
+WAIT_GROWTH: Final = 1.25
+"""The most that one lookup raises the estimate of the disk's time. A long wait may have been one
+for a CPU, so the estimate follows the short waits."""
 FETCHES_MAX: Final = budget.PREFETCHES.of(budget.SMALL_BUDGET) // PAGE_BYTES
 INTERIOR_MAX: Final = budget.INTERIOR_PAGES.of(budget.SMALL_BUDGET) // PAGE_BYTES
 RUN_PAGES: Final = 32
@@ -33,11 +41,14 @@ ROOTS: Final = "SELECT name, rootpage FROM sqlite_schema WHERE typeof(rootpage) 
 
 
 class Prefetcher:
-    """Prefetches from the tree file of one thread, while its reads are seen to need the disk."""
+    """Prefetches from the tree file of one thread, while that pays: while the waits for the disk
+    would take longer than the second lookup of each znode."""
 
     def __init__(self) -> None:
         self.credit = 0
         """Prefetching is on while this is positive. The caller subtracts 1 for each request."""
+        self._wait_s = WAIT_MAX_S
+        """The estimated time for which a lookup waits if it needs the disk."""
         self._blocks = _blocks_read()
         self._db: Any = None
         self._path = Path()
@@ -53,14 +64,29 @@ class Prefetcher:
         self._file = None
         self._interior.clear()
 
-    def note_slow_read(self) -> None:
-        """Turn prefetching on, unless the thread has only waited for a CPU."""
+    def note_fast_read(self) -> None:
+        """Count a lookup that has not waited. While prefetching is on, `begin` has counted it."""
+        if self.credit <= 0:
+            self._count_hit()
+
+    def note_slow_read(self, took_s: float) -> None:
+        """Count a lookup as a miss, unless the thread has only waited for a CPU."""
         blocks = _blocks_read()
-        if blocks != self._blocks:
-            self._blocks = blocks
-            if not self.credit:  # the file may have been compacted meanwhile
-                self.follow(self._db, self._path)
-            self.credit = CREDIT
+        if blocks == self._blocks:
+            self.note_fast_read()
+            return
+        self._blocks = blocks
+        self._wait_s = max(FETCH_S, min(took_s, self._wait_s * WAIT_GROWTH, WAIT_MAX_S))
+        was_off = self.credit <= 0
+        self._count_miss()
+        if was_off and self.credit > 0:  # the file may have been compacted meanwhile
+            self.follow(self._db, self._path)
+
+    def _count_hit(self) -> None:
+        self.credit = max(self.credit - NEEDLESS_COST, -DEBT)
+
+    def _count_miss(self) -> None:
+        self.credit = min(self.credit + round(NEEDLESS_COST * self._wait_s / FETCH_S), CREDIT)
 
     def begin(self, path: str, lists: bool = False) -> Descent | None:
         """Begin to fetch a znode, and with `lists` its children's names. Return the fetch if it
@@ -69,8 +95,9 @@ class Prefetcher:
             return None
         fetch = Descent(path, lists, self._index_root, self._table_root)
         if not self.advance(fetch):
+            self._count_miss()
             return fetch
-        self.credit = max(self.credit - NEEDLESS_COST, 0)
+        self._count_hit()
         return None
 
     def advance(self, fetch: Descent, wait: bool = False) -> bool:
@@ -84,7 +111,6 @@ class Prefetcher:
                 if page is None:
                     page = self._read(fetch, wait and fetch.is_awaited)
                 if page is None:
-                    self.credit = CREDIT
                     return False
                 fetch.step(page)
         except OSError:  # the file system may have no reads that do not wait

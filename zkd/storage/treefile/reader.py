@@ -133,7 +133,7 @@ class TreeReader:
         return self.zxid
 
     def prefetch_with(self, prefetcher: Prefetcher) -> None:
-        """Let `prefetcher` work for this reader from now on, and report slow lookups to it."""
+        """Let `prefetcher` work for this reader from now on, and report each lookup to it."""
         self._prefetcher = prefetcher
         prefetcher.follow(self.db, self.path)
 
@@ -147,8 +147,12 @@ class TreeReader:
             row: Any = self._execute(NODE, (parent, name)).fetchone()
         except (apsw.CorruptError, UnicodeDecodeError) as e:
             raise self._damaged(path or "/", e) from e
-        if monotonic() - began > SLOW_S and self._prefetcher is not None:
-            self._prefetcher.note_slow_read()
+        if self._prefetcher is not None:
+            took_s = monotonic() - began
+            if took_s > SLOW_S:
+                self._prefetcher.note_slow_read(took_s)
+            else:
+                self._prefetcher.note_fast_read()
         if row is None:
             return None
         if intact(path or "/", row):
