@@ -108,6 +108,32 @@ def test_all_readers_get_the_transactions(scene, more):
     scene.assert_recovers()
 
 
+def test_adjacent_transactions_are_read_with_one_call(scene, monkeypatch):
+    scene.write(9000, 9000, 9000)
+    bodies, sizes, pread = [body for _, body in scene.rows[-3:]], [], os.pread
+    monkeypatch.setattr(os, "pread", lambda *given: sizes.append(given[1]) or pread(*given))
+    with scene.reader() as reader:
+        assert reader.joined(9, MAX_ZXID, 1 << 20) == (9, b"".join(bodies), list(map(len, bodies)))
+        assert sizes == [sum(map(len, bodies))]
+        assert reader.joined(9, MAX_ZXID, 10_000)[1] == b"".join(bodies[:2])
+
+
+@pytest.mark.parametrize("damage", ["removed", "short", "changed", "header"])
+def test_damage_among_adjacent_transactions_is_found(scene, damage):
+    scene.write(9000, 9000, 9000)
+    path = list(scene.log.values.files.values())[-1].path
+    if damage == "header":
+        sql = "UPDATE txn SET body = CAST(x'01' || substr(body, 2) AS BLOB) WHERE zxid = 11"
+        scene.log.db.execute(sql)
+    elif damage == "changed":
+        path.write_bytes(path.read_bytes().replace(b"/n10\0", b"/nnn\0"))
+    else:
+        path.unlink() if damage == "removed" else os.truncate(path, 10_000)
+    zxid = "0xa" if damage == "removed" else "0xb"
+    with scene.reader() as reader, raises("log_corrupt", zxid):
+        reader.joined(9, MAX_ZXID, 1 << 20)
+
+
 def test_only_enough_large_bytes_pay_for_a_file(scene):
     scene.write(3000, *[100] * 100)
     assert scene.state() == (3, 3)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from librt.strings import BytesWriter
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
 
 from zkd.base.checksums import crc32
 from zkd.base.jute.codec import Malformed, Reader
@@ -54,16 +54,16 @@ def may_have(bits: bytes, key: bytes) -> bool:
 
 
 class _Builder:
-    """A filter of BYTES_MAX that is being filled."""
+    """Collects the hashes of a filter's keys."""
 
     def __init__(self) -> None:
-        self.bits = BytesWriter()
-        self.bits.write(bytes(BYTES_MAX))
+        self.hashes = BytesWriter()
         self._last_parent = b""
         self._parents: set[bytes] = set()
 
-    def add_transaction(self, body: bytes) -> None:
-        reader = Reader(body, HEADER_BYTES - 4)
+    def add_transaction(self, content: bytes, start: int, end: int) -> None:
+        reader = Reader(content, start + HEADER_BYTES - 4)
+        reader.end = min(end, len(content))
         op = reader.int_()
         if op == Op.MULTI:
             for _ in range(reader.int_()):
@@ -72,6 +72,7 @@ class _Builder:
                 if inner != Op.ERROR:
                     self._add_path(part)
         elif op == Op.CLOSE_SESSION:
+            body = content[start:end]
             self._add(session_key(Reader(body).long()))
             count = reader.int_() if has_paths(body) else 0
             for _ in range(count):
@@ -105,22 +106,34 @@ class _Builder:
             self._add(parent[:end] + b"/")
 
     def _add(self, key: bytes) -> None:
-        bit: i64 = crc32(key)
-        stride, bits = _stride(bit), self.bits
+        write_i64_le(self.hashes, crc32(key))
+
+
+def _bits_of(hashes: bytes, size: i64) -> bytes:
+    """Return a filter of `size` bytes for the hashes of its keys, which have 8 bytes each."""
+    bits = BytesWriter()
+    bits.write(bytes(int(size)))
+    for start in range(0, len(hashes), 8):
+        bit: i64 = read_i64_le(hashes, start)
+        stride = _stride(bit)
         for _ in range(BITS_A_KEY):
-            at = (bit >> 3) & (BYTES_MAX - 1)
+            at = (bit >> 3) & (size - 1)
             mask: u8 = int(1 << (bit & 7))
             bits[at] = bits[at] | mask
             bit += stride
+    return bits.getvalue()
 
 
 def filter_of(content: bytes, lengths: list[int]) -> bytes:
     """Return the filter of concatenated transactions. Raises Malformed."""
     builder, at = _Builder(), 0
     for length in lengths:
-        builder.add_transaction(content[at : at + length])
+        builder.add_transaction(content, at, at + length)
         at += length
-    bits, size = int.from_bytes(builder.bits.getvalue(), "little"), BYTES_MAX
+    hashes, size = builder.hashes.getvalue(), BYTES_MAX
+    while size > 8 and len(hashes) // 8 * BITS_A_KEY * SPARSENESS <= 4 * size:
+        size //= 2  # the loop below would halve it, even if no two keys share a bit
+    bits = int.from_bytes(_bits_of(hashes, size), "little")
     while size > 8:
         half = 4 * size
         folded = (bits >> half) | (bits & ((1 << half) - 1))

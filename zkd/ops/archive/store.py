@@ -22,13 +22,15 @@ _PARTIAL: Final = re.compile(r"\..+\.\d+\.part")
 
 
 def write_in_pieces(file: IO[bytes], chunks: Iterable[bytes]) -> None:
-    """Write the chunks, and sync the file after every SYNC_BYTES."""
+    """Write the chunks, and sync the file after every SYNC_BYTES. The synced bytes leave the page
+    cache: they are rarely read, and the next ones reuse their pages."""
     unsynced = 0
     for chunk in chunks:
         unsynced += file.write(chunk)
         if unsynced >= SYNC_BYTES:
             unsynced = 0
             os.fdatasync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 class Missing(OperatorError):

@@ -30,12 +30,14 @@ from zkd.storage.errors import LOG_DAMAGE, LogCorrupt, RowsPurged
 from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.txnlog.values import (
+    HEADER_COPY_BYTES,
     IS_REFERENCE,
     KEY,
     REFERENCE_BYTES,
     TAG,
     ValueReader,
     ValueWriter,
+    is_reference,
     length_of,
     wrong_checksum,
 )
@@ -612,6 +614,21 @@ def _verified(path: Path, row: Any, good: int, crc: int) -> int:
     return crc
 
 
+def _are_intact(content: bytes, rows: list[Any], lengths: list[int], crc: int) -> bool:
+    """Return whether `content` consists of the transactions that the rows (zxid, reference, CRC)
+    refer to. `crc` is the CRC before the first row."""
+    view, at = memoryview(content), 0
+    for place, (zxid, reference, stored) in enumerate(rows):
+        end = at + lengths[place]
+        crc = crc32(view[at:end], crc)
+        if crc != stored or not content.startswith(reference[:HEADER_COPY_BYTES], at):
+            return False
+        if int.from_bytes(reference[12:20], "big", signed=True) != zxid:
+            return False
+        at = end
+    return at == len(content)
+
+
 def _require_kept(path: Path, meta: LogMeta, after: int) -> None:
     """Raise RowsPurged unless the log still has all rows above `after`."""
     if after < meta.purged_to:
@@ -709,7 +726,7 @@ class LogReader:
         the zxid before the first (above `after` if rows were purged), the bytes, and the length of
         each transaction. Raises LogCorrupt if a row is damaged."""
         if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
-            before, _, piece, piece_lengths = self.values.run(self._joined_here, after, upto, size)
+            before, _, piece, piece_lengths = self.values.run(self._joined_large, after, upto, size)
             return before, piece, piece_lengths
         content = BytesIO()
         lengths: list[int] = []
@@ -734,6 +751,29 @@ class LogReader:
             meta = self.meta()
             return meta.purged_to, meta.chain_base
         return row[0], row[1]
+
+    def _joined_large(self, after: int, upto: int, size: int) -> tuple[int, int, bytes, list[int]]:
+        """Like `_joined_here`. Transactions that follow each other in one value file are read with
+        one call, and are not copied."""
+        rows: list[Any] = []
+        lengths: list[int] = []
+        total = 0
+        with self.db:
+            before, crc = self._chain_at(after)
+            with closing(self.db.execute(SELECT, (before, upto, -1))) as cursor:
+                for row in cursor:
+                    if not is_reference(row[1]):
+                        rows.clear()
+                        break
+                    rows.append(row)
+                    lengths.append(length_of(row[1]))
+                    total += lengths[-1]
+                    if total >= size:
+                        break
+            content = self.values.adjacent([row[1] for row in rows])
+        if not len(content) or not _are_intact(content, rows, lengths, crc):
+            return self._joined_here(after, upto, size)
+        return before, rows[-1][0], content, lengths
 
     def _joined_here(
         self, after: int, upto: int, size: int, rows: int = -1

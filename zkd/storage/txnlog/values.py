@@ -33,6 +33,7 @@ from zkd.storage.files import value_files, value_path
 REFERENCE: Final = Struct(">28s4sQQI")
 """A transaction's header with TAG in place of its type; the file's number, offset and length."""
 REFERENCE_BYTES: Final = 52
+HEADER_COPY_BYTES: Final = 28
 TAG: Final = b"zkdv"
 IS_REFERENCE: Final = f"length(body) = {REFERENCE_BYTES} AND substr(body, 29, 4) = x'{TAG.hex()}'"
 """The SQL form of `is_reference`."""
@@ -249,6 +250,22 @@ class ValueReader:
             raise kind(f"{value_path(self.log.parent, number)}: {e.strerror}") from e
         # Queries read the row's copy of the header, so the checksum must cover that copy too.
         return body if body.startswith(header) else header + body
+
+    def adjacent(self, references: list[bytes]) -> bytes:
+        """Like `body`, for transactions that follow each other in one file; otherwise empty."""
+        places = [REFERENCE.unpack(reference) for reference in references]
+        if not places:
+            return b""
+        header, _, file, start, _ = places[0]
+        end = start
+        for _, _, number, offset, length in places:
+            if (number, offset) != (file, end):
+                return b""
+            end += length
+        if end - start >= 1 << 32:  # a length is damaged
+            return b""
+        content: bytes = self.body(REFERENCE.pack(header, TAG, file, start, end - start))
+        return content
 
     def _opened(self, number: int) -> tuple[int, int]:
         if (file := self._held.get(number)) and file.fd >= 0:
