@@ -9,6 +9,7 @@ They carry states, not operations, so applying one twice is harmless. They cross
 
 `stat` and `owner` (ephemeralOwner) are in their stored form; `acl` is encoded, or None if open.
 `digest` is the tree's digest after the session's end, which a closeSession may lack; 0 if unknown.
+In the peer and in storage, large `data` may be a view (zkd/base/pieces.py).
 CREATED, DELETED and CHANGED equal the types of the watch events that they fire.
 
 The STAT of a parent follows the effects on a run of its children. CLOSED follows the deletions of

@@ -17,6 +17,7 @@ from zkd.base.jute.codec import Malformed, Reader, boolean, int_, int_at, long, 
 from zkd.base.jute.names import CREATES
 from zkd.base.jute.protocol import NO_SPACE, Err, Op, Perm
 from zkd.base.jute.txn import DIGEST_BYTES, HEADER_BYTES
+from zkd.base.pieces import Data, copied, part_of
 from zkd.tree import acl as acls
 from zkd.tree import quota
 from zkd.tree.acl import AclRegistry, Identity
@@ -121,7 +122,7 @@ class RequestContext:
         """Whether the request has begun to change the tree. A bug after that ends the process."""
 
 
-Record = tuple[bytes, bytes]
+Record = tuple[bytes | memoryview, bytes]
 """A transaction's encoded record, as two byte strings that are concatenated after its header."""
 
 NextConfiguration = Callable[[str | None, str | None, str | None, int, int], bytes]
@@ -246,7 +247,7 @@ class Operations:
             kind(parent_owner, self._settings) == NORMAL or parent_owner in state.sessions
         ):
             raise ClientRefusal(Err.NO_CHILDREN_FOR_EPHEMERALS)
-        data = body[data_start:acl_start] if data_size >= 0 else None
+        data = state.data_in(body, data_start, acl_start) if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
         if self._enforces and state.quotas.limits:
@@ -256,9 +257,10 @@ class Operations:
             self._check_tenant(path, 1, len(data or b""), metadata, context)
         cversion = cversion + 1 if cversion != 0x7FFFFFFF else -0x80000000
 
-        head = body[:acl_end]
-        if not is_open or flags in SEQUENTIAL_FLAGS:
-            head = string(path) + body[path_end:acl_start] + acls.expand(acl)
+        if is_open and flags not in SEQUENTIAL_FLAGS:
+            head = part_of(body, 0, acl_end)
+        else:
+            head = b"".join([string(path), part_of(body, path_end, acl_start), acls.expand(acl)])
         if op == Op.CREATE_CONTAINER:
             raw_owner, tail = CONTAINER_OWNER, int_(cversion)
         elif op == Op.CREATE_TTL:
@@ -329,7 +331,7 @@ class Operations:
         if node is None:
             raise ClientRefusal(Err.NO_NODE if is_valid(path) else Err.BAD_ARGUMENTS)
         self.permit(node.acl, Perm.WRITE, context, path)
-        data = body[data_start:data_end] if data_size >= 0 else None
+        data = state.data_in(body, data_start, data_end) if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
         grown = data_end - data_start - data_length(node.stat)
@@ -347,7 +349,7 @@ class Operations:
         version = next_version(version)
         context.changed = True
         state.set_data(path, node, data, version, context.zxid, context.time_ms, effects)
-        return body[:data_end], int_(version)
+        return part_of(body, 0, data_end), int_(version)
 
     def _delete(self, body: bytes, context: RequestContext, effects: list[Effect]) -> Record:
         size = int_at(body, 0)
@@ -533,9 +535,9 @@ class Operations:
         if self.refuses_growth(footprint, footprint + growth):
             raise ClientRefusal(NO_SPACE)
 
-    def _check_quota_text(self, path: str, data: bytes | None) -> None:
+    def _check_quota_text(self, path: str, data: Data) -> None:
         """Refuse unparsable data for a quota node: it would crash Apache ZooKeeper up to 3.9.6."""
-        if quota.is_quota_node(path) and not quota.is_readable(data):
+        if quota.is_quota_node(path) and not quota.is_readable(copied(data)):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
 
     def _check_quota(self, path: str, count: int, size: int, session: int) -> None:

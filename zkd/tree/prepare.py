@@ -19,7 +19,7 @@ Source: `PrepRequestProcessor.java`; docs/development/client-protocol.md 8.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
@@ -147,14 +147,12 @@ class Preparer:
         return code, header.getvalue(), [], None
 
     def _encode(
-        self, session: int, xid: int, zxid: int, time_ms: int, op: int, parts: list[bytes]
+        self, session: int, xid: int, zxid: int, time_ms: int, op: int, parts: list[Any]
     ) -> bytes:
         """Encode a transaction: header, record, and the present digest of the tree."""
-        txn = _header(session, xid, zxid, time_ms, op)
-        for part in parts:
-            txn.write(part)
-        self._write_digest(txn)
-        return txn.getvalue()
+        header, digest = _header(session, xid, zxid, time_ms, op), BytesWriter()
+        self._write_digest(digest)
+        return b"".join([header.getvalue(), *parts, digest.getvalue()])
 
     def _write_digest(self, txn: BytesWriter) -> None:
         """Append the tree's current digest to a transaction, if digests are enabled."""
@@ -307,7 +305,7 @@ def _write_part(txn: BytesWriter, op: int, record: Record) -> int:
     head, tail = record
     write_i32_be(txn, op)
     write_i32_be(txn, len(head) + len(tail))
-    txn.write(head)
+    txn.write(head if isinstance(head, bytes) else bytes(head))
     txn.write(tail)
     return multi.result(op)
 

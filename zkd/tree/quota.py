@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.jute.codec import wrap_long
+from zkd.base.pieces import Data, copied
 from zkd.tree import effects as fx
 from zkd.tree.base import SubtreeCount
 from zkd.tree.effects import Effect
@@ -181,7 +182,7 @@ class Quotas:
         verdict = self.limits[prefix].exceeded(usage, count, size)
         return None if verdict is None else (prefix, verdict)
 
-    def created(self, path: str, data: bytes | None, zxid: int, effects: list[Effect]) -> None:
+    def created(self, path: str, data: Data, zxid: int, effects: list[Effect]) -> None:
         """Update the quotas for a created node, and append the effects on zookeeper_stats."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
@@ -189,19 +190,17 @@ class Quotas:
                 self._set_usage(subtree, self._count(subtree))
                 self.publish(subtree, zxid, effects)
             elif subtree:
-                self._set_limits(subtree, data)
+                self._set_limits(subtree, copied(data))
         self._charge(path, 1, len(data or b""), zxid, effects)
 
-    def changed(
-        self, path: str, data: bytes | None, grown: int, zxid: int, effects: list[Effect]
-    ) -> None:
+    def changed(self, path: str, data: Data, grown: int, zxid: int, effects: list[Effect]) -> None:
         """Update the quotas for a setData that adds `grown` bytes, and append the effects."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             if not limits:
-                self._set_usage(subtree, parse(data))
+                self._set_usage(subtree, parse(copied(data)))
             elif subtree in self.limits:
-                self._set_limits(subtree, data)
+                self._set_limits(subtree, copied(data))
         self._charge(path, 0, grown, zxid, effects)
 
     def deleted(self, path: str, size: int) -> str | None:

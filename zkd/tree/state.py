@@ -19,6 +19,7 @@ from zkd.base.checksums import crc32
 from zkd.base.jute.codec import Malformed, Reader, int_, int_at, long
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.txn import HEADER_BYTES, has_paths, part_error, read_digest
+from zkd.base.pieces import Data, part_of
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
 from zkd.tree.base import Base
@@ -117,6 +118,12 @@ class TreeState:
         self._parent: PNode | None = None
         """In a group of changes, the last parent whose children changed. Its digest is outdated."""
         self._siblings = SiblingRun()
+        self.has_views = False
+        """Whether large data in the effects may be a view of its request or transaction."""
+
+    def data_in(self, body: bytes, start: int, end: int) -> bytes | memoryview:
+        """Return a znode's data for the effects, given its place in a request or transaction."""
+        return part_of(body, start, end) if self.has_views else body[start:end]
 
     def parent_path(self, path: str) -> str:
         return self._siblings.parent(path) or ROOT
@@ -228,7 +235,7 @@ class TreeState:
         path: str,
         parent_path: str,
         parent: PNode,
-        data: bytes | None,
+        data: Data,
         acl: bytes | None,
         raw_owner: int,
         cversion: int,
@@ -287,7 +294,7 @@ class TreeState:
         self,
         path: str,
         node: PNode,
-        data: bytes | None,
+        data: Data,
         version: int,
         zxid: int,
         time_ms: int,
@@ -554,6 +561,11 @@ def _read_path(reader: Reader) -> str:
     return path
 
 
+def _read_data(state: TreeState, reader: Reader) -> Data:
+    start = reader.pos + 4
+    return state.data_in(reader.buf, start, reader.pos) if reader.skip() else None
+
+
 def _read_acl(reader: Reader) -> bytes | None:
     start = reader.pos
     if reader.remaining() >= _WORLD_SIZE and acls.is_open_at(reader.buf, start):
@@ -566,7 +578,7 @@ def _read_acl(reader: Reader) -> bytes | None:
 def _replay_create(state: TreeState, reader: Reader, txn: Applied, op: int) -> None:
     path = _read_path(reader)
     parent_path, effects = state.parent_path(path), txn.effects
-    data = reader.buffer()
+    data = _read_data(state, reader)
     acl = _read_acl(reader)
     cversion: int | None
     if op == Op.CREATE_CONTAINER:
@@ -615,7 +627,7 @@ def _replay_delete(state: TreeState, reader: Reader, txn: Applied) -> None:
 
 def _replay_set_data(state: TreeState, reader: Reader, txn: Applied) -> None:
     path = _read_path(reader)
-    data = reader.buffer()
+    data = _read_data(state, reader)
     version = reader.int_()
     node = state.get(path)
     if node is not None:

@@ -20,6 +20,7 @@ from tests.harness import connection_states
 from tests.harness.certificates import Authority
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Op
+from zkd.base.pieces import Encoded, joined
 from zkd.base.sasl import users
 from zkd.config import load
 from zkd.config.derived import storage_settings
@@ -114,8 +115,8 @@ class StandIn:
         self.state = TreeState(self.base, cache_bytes=1 << 20, settings=settings)
         self.preparer = Preparer(self.state, settings, front.frontend.auth)
 
-    def send_frame(self, frame: bytes) -> None:
-        self.send(bus.decode(frame))
+    def send_frame(self, frame: Encoded) -> None:
+        self.send(bus.decode(joined(frame)))
 
     def send(self, message: bus.Message) -> None:
         if not isinstance(message, bus.RequestsMessage):

@@ -15,6 +15,7 @@ from tree_support import ALICE, ANYONE, OPEN, OTHER, SESSION, MemoryBase, Server
 from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Op
+from zkd.base.pieces import PIECE_BYTES
 from zkd.tree.prepare import Prepared
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
@@ -165,6 +166,28 @@ def test_replay_equals_preparation(seed: int) -> None:
     assert leader.state.nodes.changed() == {}
     assert leader.state.nodes.pinned_bytes == 0
     same(leader.state, truth, settings.digest_enabled)
+
+
+class LargeRequests(Requests):
+    def data(self) -> bytes | None:
+        return self.random.choice([None, b"1", b"count=100".ljust(PIECE_BYTES), b"x" * 20_000])
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_views_of_large_data_change_no_result(seed: int) -> None:
+    settings, requests = settings_of(seed), LargeRequests(seed)
+    copying, leader = Server(settings), Server(settings)
+    follower = TreeState(MemoryBase(), cache_bytes=3000, settings=settings)
+    leader.state.has_views = follower.has_views = True
+    kinds: list[set[type]] = [set(), set(), set()]
+    for op, body in [*QUOTA_SET_UP * (seed % 2), *(requests.request() for _ in range(400))]:
+        expected, prepared = copying.ask(op, body), leader.ask(op, body)
+        assert prepared == expected
+        replayed = follower.apply(prepared[1]) if prepared[1] else []
+        assert (replayed, follower.digest) == (expected[2], copying.state.digest)
+        for seen, effects in zip(kinds, (expected[2], prepared[2], replayed), strict=True):
+            seen.update(type(item) for effect in effects for item in effect)
+    assert [memoryview in seen for seen in kinds] == [False, True, True]
 
 
 @pytest.mark.parametrize("seed", range(4))

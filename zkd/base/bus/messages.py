@@ -32,7 +32,10 @@ explained in zkd/server/peer/storage_link.py. All instants are of CLOCK_MONOTONI
 from __future__ import annotations
 
 import marshal
+import os
 from typing import Any, Final, NamedTuple
+
+from zkd.base.pieces import PIECE_BYTES, Encoded, Pieces
 
 # These three are plain tuples, because any named type is slower across the bus.
 RequestItem = tuple[int, int, int, Any]
@@ -569,6 +572,11 @@ _dumps: Final = marshal.dumps
 _loads: Final = marshal.loads
 _VERSION: Final = 2
 """The marshal format of messages. Later ones look for repeated objects, which is slower."""
+_STAND_IN: Final = os.urandom(16)
+"""Takes the place of a large value while marshal encodes a message. No client can know it."""
+_ENCODED_STAND_IN: Final = _dumps(_STAND_IN, _VERSION)
+_BYTES_TAG: Final = _ENCODED_STAND_IN[:1]
+"""marshal writes a byte string as this tag, its length in 4 bytes (little-endian), and itself."""
 
 
 def encode(message: Message) -> bytes:
@@ -578,6 +586,27 @@ def encode(message: Message) -> bytes:
 def decode(frame: bytes | memoryview) -> Any:
     items: tuple[Any, ...] = _loads(frame)
     return _new_tuple(_TYPES[items[0]], items[1:])
+
+
+def set_aside(value: Any, values: list[Any]) -> Any:
+    """Return the item of a message for a value. A large value is appended to `values` instead."""
+    if isinstance(value, (bytes, memoryview)) and len(value) >= PIECE_BYTES:
+        values.append(value)
+        return _STAND_IN
+    return value
+
+
+def with_values(frame: bytes, values: list[Any]) -> Encoded:
+    """Complete an encoded message with the values that were set aside, without a copy of them."""
+    if not values:
+        return frame
+    between = frame.split(_ENCODED_STAND_IN)
+    pieces: list[Any] = []
+    for at, value in enumerate(values):
+        pieces.append(between[at] + _BYTES_TAG + len(value).to_bytes(4, "little"))
+        pieces.append(value)
+    pieces.append(between[len(values)])
+    return Pieces(pieces)
 
 
 # Every write sends these messages, so they are encoded without the constructor of a named tuple.

@@ -16,6 +16,7 @@ from collections import deque
 from typing import Any, Final
 
 from zkd.base.bus.semaphore import SEMAPHORE_BYTES, Semaphore
+from zkd.base.pieces import Encoded
 
 BUFFER_BYTES: Final = 4 << 20
 """The size of the buffer. Only the pages that have been used take memory."""
@@ -38,7 +39,7 @@ class SharedBuffer:
         """The offsets of the messages that the receiver may still read, oldest first."""
         self._end = FIRST
 
-    def put(self, frame: bytes) -> int:
+    def put(self, frame: Encoded) -> int:
         """Store a message and return its offset, or 0 if there is no room or no receiver yet."""
         if not self._has_receiver and self._try_wait() != 0:
             return 0
@@ -58,7 +59,14 @@ class SharedBuffer:
         if start + size > limit:
             return 0
         self._end = start + size
-        self._bytes[start : self._end] = frame
+        if isinstance(frame, bytes):
+            self._bytes[start : self._end] = frame
+        else:
+            at = start
+            for piece in frame.pieces:
+                end = at + len(piece)
+                self._bytes[at:end] = piece
+                at = end
         starts.append(start)
         return start
 

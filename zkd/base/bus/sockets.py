@@ -38,6 +38,7 @@ from zkd.base.budget import NOTICES
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
 from zkd.base.bus.shared import BUFFER_BYTES, SharedBuffer
+from zkd.base.pieces import Encoded, joined
 from zkd.base.syscalls import memory_file
 
 RECONNECT_MS: Final = 5
@@ -135,6 +136,8 @@ class Inbox:
         """For each message that has been read from shared memory, its buffer."""
         self.unread = False
         """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
+        self.long_bytes = 0
+        """The bytes of the long messages that this process has received or sent on streams."""
         if listener is not None:
             self._epoll.register(listener.fileno(), select.EPOLLIN)
         self.fd = self._epoll.fileno()
@@ -188,6 +191,11 @@ class Inbox:
             self._ready, self._taken = [], 0
         return message
 
+    def take_long_bytes(self) -> int:
+        """Return `long_bytes`, and count from 0 again."""
+        size, self.long_bytes = self.long_bytes, 0
+        return size
+
     def _release(self) -> None:
         while self._borrowed:
             self._borrowed.pop().release()
@@ -228,6 +236,7 @@ class Inbox:
                 length = read_i32_le(data, start + LENGTH_BYTES)
                 self._ready.append(shared.get(read_i32_le(data, start), length))
                 self._borrowed.append(shared)
+                self.long_bytes += length
                 continue
             if start + length > size:
                 stream.long = memoryview(bytearray(length))
@@ -258,6 +267,7 @@ class Inbox:
         if stream.have < len(message):
             return False
         stream.long = None
+        self.long_bytes += len(message)
         self._ready.append(message)
         return True
 
@@ -323,13 +333,13 @@ class Outbox:
     def send(self, message: Message) -> None:
         self.send_frame(encode(message))
 
-    def send_frame(self, frame: bytes) -> None:
+    def send_frame(self, frame: Encoded) -> None:
         raise NotImplementedError
 
-    def send_frames(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[Encoded]) -> None:
         raise NotImplementedError
 
-    def send_unheard(self, frame: bytes) -> None:
+    def send_unheard(self, frame: Encoded) -> None:
         """Queue an encoded message without waking the receiver; the next wakeup delivers it."""
         self.send_frame(frame)
 
@@ -356,10 +366,10 @@ class QueueOutbox(Outbox):
         self.socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
         self.socket.connect("ipc://" + place(runtime_dir, name, launch))
 
-    def send_frame(self, frame: bytes) -> None:
-        self.socket.send(frame, zmq.DONTWAIT)
+    def send_frame(self, frame: Encoded) -> None:
+        self.socket.send(joined(frame), zmq.DONTWAIT)
 
-    def send_frames(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[Encoded]) -> None:
         for frame in frames:
             self.send_frame(frame)
 
@@ -375,9 +385,9 @@ class NoticeOutbox(QueueOutbox):
     ) -> None:
         super().__init__(context, runtime_dir, name, launch, SLOTS)
 
-    def send_frame(self, frame: bytes) -> None:
+    def send_frame(self, frame: Encoded) -> None:
         with contextlib.suppress(zmq.Again):
-            self.socket.send(frame, zmq.DONTWAIT)
+            self.socket.send(joined(frame), zmq.DONTWAIT)
             for _ in range(len(frame) // SLOT_BYTES):
                 self.socket.send(EMPTY, zmq.DONTWAIT)
 
@@ -414,12 +424,12 @@ class StreamOutbox(Outbox):
         finally:
             os.close(descriptor)
 
-    def send_frame(self, frame: bytes) -> None:
+    def send_frame(self, frame: Encoded) -> None:
         self._send([frame])
         if self._bell is not None:
             self._ring()
 
-    def send_unheard(self, frame: bytes) -> None:
+    def send_unheard(self, frame: Encoded) -> None:
         if self._may_have_bell:
             self._may_have_bell = False
             self._get_bell()
@@ -450,26 +460,28 @@ class StreamOutbox(Outbox):
         with contextlib.suppress(OSError):
             self._bell.send(RING)
 
-    def _send(self, frames: list[bytes]) -> None:
+    def _send(self, frames: list[Encoded]) -> None:
         """Write each message to the socket, or only its place in shared memory."""
         shared, out = self._shared, BytesWriter()
         for frame in frames:
-            size = len(frame)
-            start = shared.put(frame) if shared is not None and size >= SHARED_BYTES else 0
+            size, start = len(frame), 0
+            if size >= SHARED_BYTES:
+                self._inbox.long_bytes += size
+                start = 0 if shared is None else shared.put(frame)
             if start:
                 write_i32_le(out, SHARED)
                 write_i32_le(out, start)
             write_i32_le(out, size)
             if not start and size < COPIED_BYTES:
-                out.write(frame)
+                out.write(joined(frame))
             elif not start:  # if it has to wait, the outboxes share one copy
                 self._write(out.getvalue())
-                self._write(frame)
+                self._write(joined(frame))
                 out = BytesWriter()
         if len(out):
             self._write(out.getvalue())
 
-    def send_frames(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[Encoded]) -> None:
         """Queue several encoded messages, waking the receiver once."""
         self._send(frames)
         if self._bell is not None:

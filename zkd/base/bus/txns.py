@@ -5,7 +5,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base.bus.messages import RowsMessage, Txn, TxnsMessage, decode, rows_frame, txns_frame
+from zkd.base.bus.messages import (
+    RowsMessage,
+    Txn,
+    TxnsMessage,
+    decode,
+    rows_frame,
+    set_aside,
+    txns_frame,
+    with_values,
+)
+from zkd.base.pieces import Encoded, part_of
 
 ZXID: Final = 0
 LAUNCH: Final = 1
@@ -50,16 +60,34 @@ def are_large(batch: list[Txn]) -> bool:
     return size >= LARGE_BYTES * len(batch)
 
 
-def frames_of(incarnation: int, seq: int, batch: list[Txn]) -> tuple[bytes, bytes]:
+def frames_of(incarnation: int, seq: int, batch: list[Txn]) -> tuple[Encoded, Encoded]:
     """Encode a batch as TXNS for the front-ends, and as TXNS or ROWS for storage."""
-    is_large = are_large(batch)
-    if len(batch) <= FEW_TXNS and not is_large:
+    if are_large(batch):
+        return _large_txns(incarnation, seq, batch), _large_rows(incarnation, seq, batch)
+    if len(batch) <= FEW_TXNS:
         frame = txns_frame(incarnation, seq, batch)
         return frame, frame
-    frame = effects = txns_frame(incarnation, seq, without_bodies(batch))
-    if is_large and any(_has_large_data(txn[EFFECTS]) for txn in batch):
-        effects = txns_frame(incarnation, seq, [_cut(txn, _with_offsets(txn)) for txn in batch])
-    return frame, rows_frame(incarnation, rows_of(batch), effects)
+    frame = txns_frame(incarnation, seq, without_bodies(batch))
+    return frame, rows_frame(incarnation, rows_of(batch), frame)
+
+
+def _large_txns(incarnation: int, seq: int, batch: list[Txn]) -> Encoded:
+    values: list[Any] = []
+    txns: list[Txn] = []
+    for txn in batch:
+        effects: list[tuple[Any, ...]] = txn[EFFECTS]
+        if _has_large_data(effects):
+            effects = effects.copy()
+            _set_first_data(effects, set_aside(_first_data(effects), values))
+        txns.append(_cut(txn, effects))
+    return with_values(txns_frame(incarnation, seq, txns), values)
+
+
+def _large_rows(incarnation: int, seq: int, batch: list[Txn]) -> Encoded:
+    values: list[Any] = []
+    rows: list[Txn] = [(txn[ZXID], set_aside(txn[BODY], values)) for txn in batch]
+    effects = txns_frame(incarnation, seq, [_cut(txn, _with_offsets(txn)) for txn in batch])
+    return with_values(rows_frame(incarnation, rows, effects), values)
 
 
 def without_bodies(batch: list[Txn]) -> list[Txn]:
@@ -87,7 +115,7 @@ def of_message(message: TxnsMessage | RowsMessage) -> list[Txn]:
         effects: list[tuple[Any, ...]] = txn[EFFECTS]
         offsets = _first_data(effects)
         if isinstance(offsets, tuple):
-            _set_first_data(effects, body[offsets[0] : offsets[1]])
+            _set_first_data(effects, part_of(body, offsets[0], offsets[1]))
         whole.append(
             (txn[ZXID], txn[LAUNCH], txn[CONN], txn[XID], txn[ERR], body, effects, txn[RESULTS])
         )
@@ -99,8 +127,7 @@ def _with_offsets(txn: Txn) -> list[tuple[Any, ...]]:
     effects: list[tuple[Any, ...]] = txn[EFFECTS]
     if not _has_large_data(effects):
         return effects
-    data: bytes = _first_data(effects)
-    body: bytes = txn[BODY]
+    data, body = _first_data(effects), txn[BODY]
     path_bytes = int.from_bytes(body[RECORD : RECORD + 4], "big")
     begin = RECORD + 4 + path_bytes + 4
     if body.startswith(data, begin):
@@ -111,7 +138,7 @@ def _with_offsets(txn: Txn) -> list[tuple[Any, ...]]:
 
 def _has_large_data(effects: list[tuple[Any, ...]]) -> bool:
     data = _first_data(effects)
-    return isinstance(data, bytes) and len(data) >= APART_BYTES
+    return isinstance(data, (bytes, memoryview)) and len(data) >= APART_BYTES
 
 
 def _first_data(effects: list[tuple[Any, ...]]) -> Any:

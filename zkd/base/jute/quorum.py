@@ -15,11 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
 
 from zkd.base.jute.codec import DEFAULT_LIMIT, INT, LONG, NULL, Malformed, string, text
+from zkd.base.pieces import PIECE_BYTES, Encoded, Pieces, joined
 
 Authinfo = tuple[tuple[str, str], ...] | None
 """The authenticated identities of a client, as (scheme, id) pairs."""
@@ -105,22 +106,42 @@ def encode(kind: int, zxid: int, data: bytes | None = None, authinfo: Authinfo =
 
 
 def encode_all(packets: Iterable[Packet]) -> bytes:
-    out = BytesWriter()
+    return joined(encode_in_pieces(packets))
+
+
+def encode_in_pieces(packets: Iterable[Packet]) -> Encoded:
+    """Encode packets without a copy of their large data."""
+    out = _PacketWriter()
     for kind, zxid, data, authinfo in packets:
-        _write(out, kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
-    return out.getvalue()
+        out.write(kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
+    return out.result()
 
 
-def _write(out: BytesWriter, kind: int, zxid: int, data: bytes | None, ids: bytes) -> None:
-    """Append a packet to `out`. `ids` is its encoded authinfo."""
-    write_i32_be(out, kind)
-    write_i64_be(out, zxid)
-    if data is None:
-        write_i32_be(out, -1)
-    else:
-        write_i32_be(out, len(data))
-        out.write(data)
-    out.write(ids)
+class _PacketWriter:
+    def __init__(self) -> None:
+        self._out = BytesWriter()
+        self._pieces: list[Any] = []
+        """The bytes that precede those in `_out`."""
+
+    def write(self, kind: int, zxid: int, data: bytes | None, ids: bytes) -> None:
+        """Append a packet. `ids` is its encoded authinfo."""
+        out = self._out
+        write_i32_be(out, kind)
+        write_i64_be(out, zxid)
+        if data is None:
+            write_i32_be(out, -1)
+        else:
+            write_i32_be(out, len(data))
+            if len(data) < PIECE_BYTES:
+                out.write(data)
+            else:
+                self._pieces += (out.getvalue(), data)
+                out.truncate(0)
+        out.write(ids)
+
+    def result(self) -> Encoded:
+        last = self._out.getvalue()
+        return Pieces([*self._pieces, last]) if self._pieces else last
 
 
 @lru_cache(ENCODED_IDS)
@@ -131,21 +152,21 @@ def _encoded_ids(authinfo: tuple[tuple[str, str], ...]) -> bytes:
     return b"".join(parts)
 
 
-def encode_proposals(txns: Iterable[tuple[int, bytes]], kind: int = Kind.PROPOSAL) -> bytes:
+def encode_proposals(txns: Iterable[tuple[int, bytes]], kind: int = Kind.PROPOSAL) -> Encoded:
     """Encode a PROPOSAL packet, or one of `kind`, for each (zxid, body)."""
-    out = BytesWriter()
+    out = _PacketWriter()
     for zxid, body in txns:
-        _write(out, kind, zxid, body, NULL)
-    return out.getvalue()
+        out.write(kind, zxid, body, NULL)
+    return out.result()
 
 
 def encode_history(txns: Iterable[tuple[int, bytes]]) -> bytes:
     """Encode a PROPOSAL and a COMMIT for each (zxid, body), as in a DIFF."""
-    out = BytesWriter()
+    out = _PacketWriter()
     for zxid, body in txns:
-        _write(out, Kind.PROPOSAL, zxid, body, NULL)
-        _write(out, Kind.COMMIT, zxid, None, NULL)
-    return out.getvalue()
+        out.write(Kind.PROPOSAL, zxid, body, NULL)
+        out.write(Kind.COMMIT, zxid, None, NULL)
+    return joined(out.result())
 
 
 def encode_commits(zxids: Iterable[int]) -> bytes:
@@ -160,7 +181,9 @@ def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
     """Encode one packet without data for each zxid."""
     out = BytesWriter()
     for zxid in zxids:
-        _write(out, kind, zxid, None, NULL)
+        write_i32_be(out, kind)
+        write_i64_be(out, zxid)
+        write_i64_be(out, -1)  # no data, no authinfo
     return out.getvalue()
 
 
@@ -168,15 +191,28 @@ class PacketDecoder:
     """Splits the quorum port's stream into packets; a length above `limit` raises Malformed. A raw
     snapshot may follow a SNAP packet, so decoding pauses there until `take_rest` or `go_on`."""
 
-    __slots__ = ("_buffer", "_ids", "_ids_bytes", "_need", "limit", "stopped")
+    __slots__ = (
+        "_data_end",
+        "_held",
+        "_ids",
+        "_ids_bytes",
+        "_need",
+        "held_bytes",
+        "limit",
+        "stopped",
+    )
 
     def __init__(self, limit: int = DEFAULT_LIMIT) -> None:
         self.limit = limit
         """The limit in bytes for a packet's data, and for its authinfo (from jute.maxbuffer)."""
         self.stopped = False
         """Whether decoding has paused after a SNAP packet, because a raw snapshot may follow."""
-        self._buffer = bytearray()
+        self._held: list[Any] = []
+        """The pieces that have arrived of an incomplete packet."""
+        self.held_bytes = 0
         self._need = 1
+        self._data_end = 0
+        """The offset at which the data of that packet ends, if the data is large; otherwise 0."""
         self._ids: Authinfo = None
         """The identities that were read last: most clients of a learner have the same ones."""
         self._ids_bytes = NULL
@@ -184,24 +220,25 @@ class PacketDecoder:
     def feed(self, data: bytes) -> list[Packet]:
         """Add `data` to the stream and return the packets that are now complete. After Malformed
         the caller must close the connection."""
-        held = self._buffer
-        if held or self.stopped:
-            held += data
-            if self.stopped or len(held) < self._need:
-                return []
-            data = bytes(held)
-            held.clear()
         packets: list[Packet] = []
-        pos = self._parse(data, packets)
+        pos = 0
+        if self.held_bytes or self.stopped:
+            if self.stopped or self.held_bytes + len(data) < self._need:
+                self._hold(data)
+                return packets
+            pos = self._complete(data, packets)
+            if not pos:
+                self._held.append(data)
+                data = self.take_rest()
+        pos = self._parse(data, pos, packets)
         if pos < len(data):
-            held += memoryview(data)[pos:]
+            self._hold(memoryview(data)[pos:])
         return packets
 
     def take_rest(self) -> bytes:
         """Remove and return the undecoded bytes, such as a snapshot's start; clear `stopped`."""
-        rest = bytes(self._buffer)
-        self._buffer.clear()
-        self._need = 1
+        rest = b"".join(self._held)
+        self._held, self.held_bytes, self._need, self._data_end = [], 0, 1, 0
         self.stopped = False
         return rest
 
@@ -209,9 +246,40 @@ class PacketDecoder:
         """Resume decoding packets after a SNAP, with the buffered bytes and then `data`."""
         return self.feed(self.take_rest() + data)
 
-    def _parse(self, buf: bytes, packets: list[Packet]) -> int:
-        """Append the complete packets in `buf` to `packets`; return their length in bytes."""
-        pos, end = 0, len(buf)
+    def _hold(self, piece: Any) -> None:
+        """Keep bytes of an incomplete packet. Short pieces are joined, to bound their number."""
+        held = self._held
+        self.held_bytes += len(piece)
+        if len(piece) >= PIECE_BYTES:
+            held.append(piece)
+        elif held and isinstance(held[-1], bytearray):
+            held[-1].extend(piece)
+        else:
+            held.append(bytearray(piece))
+
+    def _complete(self, last: bytes, packets: list[Packet]) -> int:
+        """Append the held packet to `packets`, if its data is large and both its data and its
+        authinfo end in `last`. The data is copied once. Return the packet's end in `last`, or 0."""
+        cut = self._data_end - self.held_bytes
+        if cut < 0 or cut + 4 > len(last):
+            return 0
+        first = memoryview(self._held[0])
+        head = bytes(first[:_HEAD_BYTES])
+        kind: int = read_i32_be(head, 0)
+        authinfo: Authinfo = None
+        end = cut + 4
+        if read_i32_be(last, cut) != -1:
+            authinfo, end = self._authinfo(last, cut, kind)
+        if end > len(last) or kind == Kind.SNAP:
+            return 0
+        data = b"".join([first[_HEAD_BYTES:], *self._held[1:], memoryview(last)[:cut]])
+        packets.append((kind, read_i64_be(head, 4), data, authinfo))
+        self._held, self.held_bytes, self._data_end = [], 0, 0
+        return end
+
+    def _parse(self, buf: bytes, pos: int, packets: list[Packet]) -> int:
+        """Append the complete packets in `buf` from `pos` on to `packets`; return their end."""
+        end = len(buf)
         while True:
             at = pos + _HEAD_BYTES
             if at + 4 > end:
@@ -227,6 +295,7 @@ class PacketDecoder:
                 after = at + size
                 if after + 4 > end:
                     self._need = after + 4 - pos
+                    self._data_end = after - pos if size >= PIECE_BYTES else 0
                     return pos
                 data = buf[at:after]
                 at = after
@@ -364,8 +433,7 @@ def request(session: int, cxid: int, op: int, body: bytes) -> bytes:
     write_i64_be(out, session)
     write_i32_be(out, cxid)
     write_i32_be(out, op)
-    out.write(body)
-    return out.getvalue()
+    return out.getvalue() + body
 
 
 def read_request(data: bytes | None) -> tuple[int, int, int, bytes]:

@@ -18,6 +18,7 @@ from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, are_large, frames_of
 from zkd.base.errors import NO_REASON, Reason
+from zkd.base.pieces import Encoded
 from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
@@ -136,7 +137,7 @@ class Standalone(Primary):
         if validator.tree is not None and self._writes() != frontends.writes:
             self.grant(monotonic())
 
-    def _to_frontends(self, frame: bytes, *, wake: bool) -> None:
+    def _to_frontends(self, frame: Encoded, *, wake: bool) -> None:
         for link in self.frontends.links.values():
             if wake:
                 link.outbox.send_frame(frame)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, of_message
+from zkd.base.pieces import Encoded, joined
 from zkd.server.peer.backlog import TxnBacklog
 from zkd.zab.zxid import epoch_of
 
@@ -73,7 +74,7 @@ class StorageLink:
 class _Batch:
     __slots__ = ("count", "first", "frame", "last")
 
-    def __init__(self, txns: list[messages.Txn], frame: bytes) -> None:
+    def __init__(self, txns: list[messages.Txn], frame: Encoded) -> None:
         self.first: int = txns[0][ZXID]
         self.last: int = txns[-1][ZXID]
         self.count = len(txns)
@@ -95,7 +96,7 @@ class HeldTxns:
         """Return the zxid of the newest transaction; `otherwise` if none is held."""
         return self._batches[-1].last if self._batches else otherwise
 
-    def add(self, txns: list[messages.Txn], frame: bytes) -> None:
+    def add(self, txns: list[messages.Txn], frame: Encoded) -> None:
         """Append a nonempty batch. `frame` is the batch as encoded for storage."""
         self._batches.append(_Batch(txns, frame))
 
@@ -122,4 +123,4 @@ class HeldTxns:
 
 
 def _txns(batch: _Batch) -> list[messages.Txn]:
-    return of_message(messages.decode(batch.frame))[-batch.count :]
+    return of_message(messages.decode(joined(batch.frame)))[-batch.count :]

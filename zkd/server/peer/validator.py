@@ -123,7 +123,9 @@ class Validator:
         """Return a tree state that reads from `base` and has no changes yet."""
         config = self._config
         cache_bytes = config.cache_bytes // (config.frontends + 1) // 2
-        return TreeState(base, cache_bytes=cache_bytes, settings=self.settings)
+        tree = TreeState(base, cache_bytes=cache_bytes, settings=self.settings)
+        tree.has_views = True  # the effects only go to the bus
+        return tree
 
     def begin(self, base: TreeReader, tree: TreeState, zxid: int, took_s: float) -> None:
         """Start validating against `tree`, loaded from `base` up to `zxid` in `took_s`."""

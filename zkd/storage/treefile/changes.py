@@ -17,6 +17,7 @@ from zkd.base.bus.txns import BODY, EFFECTS, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.protocol import Op
+from zkd.base.pieces import Data
 from zkd.tree import effects as fx
 from zkd.tree import stat
 
@@ -28,7 +29,7 @@ _TYPE_AT: Final = 28
 """The offset of the type in a transaction's header."""
 
 
-def _length(value: bytes | None) -> int:
+def _length(value: Data) -> int:
     return 0 if value is None else len(value)
 
 
@@ -84,7 +85,7 @@ class Changes:
         nodes = self.nodes
         self.effect_count += len(effects)
         path: str
-        data: bytes | None
+        data: Data
         acl: bytes | None
         for effect in effects:
             kind: int = effect[fx.KIND]
@@ -137,7 +138,7 @@ class Changes:
 
     def _data(self, effect: fx.Effect) -> None:
         path: str
-        data: bytes | None
+        data: Data
         _, path, raw, data = effect
         size = _length(data)
         old = self.nodes.get(path)

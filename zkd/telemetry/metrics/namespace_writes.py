@@ -9,6 +9,7 @@ from typing import Final
 
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import EFFECTS
+from zkd.base.pieces import Data
 from zkd.tree.effects import CHANGED, DATA, DELETED, KIND, PATH, Effect
 
 Sums = list[int]
@@ -46,7 +47,7 @@ class NamespaceWrites:
                     continue
                 size = len(path)
                 if kind != DELETED:
-                    data: bytes | None = effect[DATA]
+                    data: Data = effect[DATA]
                     if data is not None:
                         size += len(data)
                 if not count or not path.startswith(prefix):  # mostly as the one before

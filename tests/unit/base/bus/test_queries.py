@@ -10,7 +10,8 @@ import pytest
 from zkd.base.bus import messages
 from zkd.base.bus import queries as q
 from zkd.base.bus.messages import KINDS, QueryMessage, ReplyMessage, decode, encode
-from zkd.base.bus.txns import BODY, FEW_TXNS, are_large, frames_of, of_message
+from zkd.base.bus.txns import BODY, DATA, EFFECTS, FEW_TXNS, are_large, frames_of, of_message
+from zkd.base.pieces import PIECE_BYTES, Pieces, joined
 from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, SESSION, STAT
 
 RELEASED = [
@@ -88,7 +89,7 @@ def test_storage_gets_a_large_value_once() -> None:
     batch = [txn(body, (CHANGED, "/a/ü", STATS, VALUE)), txn(body, (STAT, "/a", STATS))]
     _, sent = frames_of(1, 2, batch)
     assert len(sent) < len(marshal.dumps(batch, 2)) - 0.9 * len(VALUE)
-    assert of_message(decode(sent)) == batch
+    assert of_message(decode(joined(sent))) == batch
 
 
 def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
@@ -102,15 +103,44 @@ def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
         (SESSION, 7, 4000),
     ]
     batch = [txn(multi, *effects), txn(b"", *effects), txn(HEAD + record("/b", b""), *effects)]
-    assert of_message(decode(frames_of(1, 2, batch)[1])) == batch
+    assert of_message(decode(joined(frames_of(1, 2, batch)[1]))) == batch
 
 
 @pytest.mark.parametrize(("value", "count"), [(VALUE, 1), (b"small", FEW_TXNS + 1)])
 def test_front_ends_get_only_the_header_of_a_body(value: bytes, count: int) -> None:
     whole = txn(HEAD + record("/a", value), (CHANGED, "/a", STATS, value))
-    for_frontends, for_storage = map(decode, frames_of(1, 2, [whole] * count))
+    for_frontends, for_storage = map(decode, map(joined, frames_of(1, 2, [whole] * count)))
     assert for_frontends == (1, 2, [(*whole[:BODY], HEAD, *whole[BODY + 1 :])] * count)
     assert of_message(for_storage) == [whole] * count
+
+
+def test_neither_the_peer_nor_storage_copies_a_large_value() -> None:
+    body = HEAD + record("/a", VALUE) + bytes(16)
+    view = memoryview(body)[-16 - len(VALUE) : -16]
+    batch = [txn(body, (CHANGED, "/a", STATS, view))] * 2
+    for_frontends, for_storage = frames_of(1, 2, batch)
+    for frame, value in ((for_frontends, view), (for_storage, body)):
+        assert isinstance(frame, Pieces)
+        assert [piece is value for piece in frame.pieces] == [False, True, False, True, False]
+    assert type(decode(joined(for_frontends)).txns[1][EFFECTS][0][DATA]) is bytes
+    _, last = of_message(decode(joined(for_storage)))
+    assert last == batch[1]
+    assert last[EFFECTS][0][DATA].obj is last[BODY]
+
+
+def test_a_value_does_not_keep_a_much_longer_transaction_in_memory() -> None:
+    whole = txn(HEAD + record("/a", VALUE) + VALUE, (CHANGED, "/a", STATS, VALUE))
+    (received,) = of_message(decode(joined(frames_of(1, 2, [whole])[1])))
+    assert type(received[EFFECTS][0][DATA]) is bytes
+
+
+def test_a_message_in_pieces_is_what_marshal_writes() -> None:
+    payloads = [VALUE, None, bytes(PIECE_BYTES - 1), bytes(PIECE_BYTES), (7, "text"), VALUE]
+    values: list[Any] = []
+    items = [(1, 2, 3, messages.set_aside(payload, values)) for payload in payloads]
+    frame = messages.with_values(messages.requests_frame(1, 2, items), values)
+    expected = messages.requests_frame(1, 2, [(1, 2, 3, payload) for payload in payloads])
+    assert (len(values), len(frame), joined(frame)) == (3, len(expected), expected)
 
 
 def test_only_large_transactions_are_worth_it() -> None:

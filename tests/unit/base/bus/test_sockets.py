@@ -17,6 +17,7 @@ import zmq
 from zkd.base.bus.places import listen
 from zkd.base.bus.shared import BUFFER_BYTES
 from zkd.base.bus.sockets import Inbox, NoticeOutbox, QueueOutbox, StreamOutbox
+from zkd.base.pieces import Pieces
 
 LAUNCH = 7
 WAIT_S = 30.0
@@ -295,3 +296,20 @@ def test_only_the_last_state_waits_for_a_receiver(bus: Bus) -> None:
         found += take(receiver, 1)
     assert len(found) < 10_000
     out.close()
+
+
+@pytest.mark.parametrize("size", [100, 100_000, BUFFER_BYTES])
+def test_a_message_in_pieces_arrives_whole_and_counts_if_it_is_long(bus: Bus, size: int) -> None:
+    receiver, sender = bus.inbox("peer"), bus.inbox("frontend 1")
+    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
+    out.send_frame(marshal.dumps("maps the shared memory"))
+    take(receiver, 1)
+    frame = marshal.dumps(value := random.randbytes(size))
+    out.send_frame(Pieces([frame[:3], memoryview(frame)[3:-9], frame[-9:]]))
+    while not (received := receiver.recv(0.05)):
+        out.flush()
+    assert marshal.loads(received) == value
+    out.close()
+    counted = [len(frame) if size > 100 else 0, 0]
+    for inbox in (receiver, sender):
+        assert [inbox.take_long_bytes(), inbox.take_long_bytes()] == counted

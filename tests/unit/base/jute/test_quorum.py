@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import random
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from hypothesis import strategies as st
 from zkd.base.jute import quorum, txn
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder
+from zkd.base.pieces import PIECE_BYTES, Pieces, joined
 from zkd.config.servers import parse_membership
 
 VECTORS = Path(__file__).parents[3] / "vectors"
@@ -140,6 +143,41 @@ def test_runs_are_the_same_as_single_packets() -> None:
     assert decode(quorum.encode_commits(z for z, _ in txns)) == pairs[1::2]
     assert decode(quorum.encode_acks([7, 8])) == [(3, 7, None, None), (3, 8, None, None)]
     assert quorum.encode_history([]) == b""
+
+
+def test_large_data_is_encoded_without_a_copy() -> None:
+    txns = [(7, b"seven"), (8, b"8" * PIECE_BYTES), (9, b"nine")]
+    encoded = quorum.encode_proposals(txns)
+    assert isinstance(encoded, Pieces)
+    assert encoded.pieces[1] is txns[1][1]
+    assert decode(joined(encoded)) == [(Kind.PROPOSAL, zxid, body, None) for zxid, body in txns]
+
+
+@pytest.mark.parametrize("ids", [None, (("ip", "::1"), ("digest", "u:p"))])
+def test_a_large_packet_may_be_cut_anywhere(ids) -> None:
+    data = random.Random(1).randbytes(3 * PIECE_BYTES)
+    packets = [(1, 5, data, ids), (4, 5, None, None), (2, 6, data, None)]
+    raw, end = quorum.encode_all(packets), len(quorum.encode(*packets[0]))
+    for first in (1, 15, 16, 19, 20, 21, 2 * PIECE_BYTES):
+        for last in range(end - 45, end + 45):
+            decoder, cuts = PacketDecoder(), [0, first, first + 2, first + 5, last, len(raw)]
+            pieces = map(raw.__getitem__, map(slice, cuts, cuts[1:]))
+            assert [packet for piece in pieces for packet in decoder.feed(piece)] == packets
+            assert decoder.held_bytes == 0
+
+
+@pytest.mark.parametrize(("step", "copies"), [(60_000, 1.2), (20, 2.4)])
+def test_the_pieces_of_a_large_packet_take_little_memory(step: int, copies: float) -> None:
+    raw, decoder = quorum.encode(Kind.PROPOSAL, 1, bytes(200_000)), PacketDecoder()
+    pieces = [raw[at : at + step] for at in range(0, len(raw), step)]
+    tracemalloc.start()
+    try:
+        count = sum(len(decoder.feed(piece)) for piece in pieces)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert count == 1
+    assert peak < copies * len(raw)
 
 
 def test_identities_of_clients_that_take_turns_stay_apart() -> None:
@@ -272,7 +310,7 @@ def test_random_bytes_give_packets_or_malformed_and_stay_small(pieces: list[byte
             decoder.feed(piece)
             if decoder.stopped:
                 decoder.take_rest()
-            assert len(decoder._buffer) < 100 + 16 + 4 + 100 + 4 + 64
+            assert decoder.held_bytes < 100 + 16 + 4 + 100 + 4 + 64
     except Malformed:
         pass
 

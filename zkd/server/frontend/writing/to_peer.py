@@ -7,8 +7,9 @@ import time
 from typing import Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import NEW_SESSION, RequestItem, requests_frame
+from zkd.base.bus.messages import NEW_SESSION, RequestItem, requests_frame, set_aside, with_values
 from zkd.base.bus.sockets import Outbox
+from zkd.base.pieces import PIECE_BYTES
 from zkd.config import Config
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.flow.throttle import Throttle, is_request
@@ -36,6 +37,8 @@ class ToPeer:
         self._launch = launch
         self._loop = loop
         self._batch: list[RequestItem] = []
+        self._values: list[Any] = []
+        """The large bodies of the batch's requests."""
         self._opening: set[int] = set()
         """The `ClientConnection.number` of each connection whose createSession is unanswered."""
         self._has_timer = False
@@ -61,7 +64,8 @@ class ToPeer:
         if self.throttle.limit and self._throttles(client, xid, op, body):
             return
         self.in_flight += 1
-        self._add(client, xid, op, body, 0.0)
+        payload = body if len(body) < PIECE_BYTES else set_aside(body, self._values)
+        self._add(client, xid, op, payload, 0.0)
         if len(self._batch) >= SEND_AT or len(body) >= SEND_BYTES:
             self.flush()
 
@@ -82,14 +86,17 @@ class ToPeer:
         self._batch.append(item)
 
     def flush(self) -> None:
-        batch, self._batch = self._batch, []
+        batch, values = self._batch, self._values
+        self._batch, self._values = [], []
         if self.peer is not None and batch:
             failpoints.hit("frontend.before-requests")
-            self.peer.send_frame(requests_frame(self._launch, int(monotonic() * 1000), batch))
+            frame = requests_frame(self._launch, int(monotonic() * 1000), batch)
+            self.peer.send_frame(with_values(frame, values))
             failpoints.hit("frontend.after-requests")
 
     def forget_unsent(self) -> None:
         self._batch.clear()
+        self._values.clear()
         self.throttle.queue.clear()
 
     # -- the number in flight ------------------------------------------------------------------

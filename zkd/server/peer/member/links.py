@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base import budget
 from zkd.base.jute import quorum
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, encode
+from zkd.base.pieces import Encoded, joined
 from zkd.server.peer.wire.history import watch_backlog
 from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.link import Link
@@ -225,7 +226,7 @@ class QuorumLinks:
     # -- sending -------------------------------------------------------------------------------
 
     def _send(
-        self, conns: Iterable[int], data: bytes, count: int = 1, *, at_once: bool = True
+        self, conns: Iterable[int], data: Encoded, count: int = 1, *, at_once: bool = True
     ) -> None:
         """Send `data`, which holds `count` encoded packets, on each connection. If `at_once` is
         false, the data is only buffered until `flush`."""
@@ -235,7 +236,7 @@ class QuorumLinks:
                 link.put(data)
                 link.traffic.sent += count
                 if self._tracker is not None:
-                    self._tracker.sent(link, data)
+                    self._tracker.sent(link, joined(data))
                 if at_once:
                     link.flush()
                 else:
@@ -263,7 +264,7 @@ class QuorumLinks:
             if link is not None and link in self._remote.opening:
                 self._remote.greet(link, first, partial(self._send, (output.conn,)))
                 return
-        self._send((output.conn,), quorum.encode_all(output.packets))
+        self._send((output.conn,), quorum.encode_in_pieces(output.packets))
         if kind == Kind.UP_TO_DATE and output.conn in self.by_number:
             watch_backlog(self.by_number[output.conn])
 
@@ -274,7 +275,7 @@ class QuorumLinks:
         for conn in conns:
             link = self.by_number.get(conn)
             if link is not None and link.writer.backlog_bytes * len(conns) > self._lag_max:
-                self.lagging.send(link, kind, txns, data)
+                self.lagging.send(link, kind, txns, joined(data))
             else:
                 prompt.append(conn)
         self._send(prompt, data, len(txns), at_once=kind == Kind.PROPOSAL)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
+from zkd.base.pieces import Encoded
 from zkd.config.derived import election_wait_s, in_progress_bytes, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.member.pacing import Pacing
@@ -43,7 +44,7 @@ sends all that it has, so a smaller turn would starve the learners' clients."""
 class _Queued:
     """A batch of transactions that is kept from the front-ends until its first is committed."""
 
-    def __init__(self, first: int, last: int, frame: bytes) -> None:
+    def __init__(self, first: int, last: int, frame: Encoded) -> None:
         self.first = first
         self.last = last
         self.frame = frame

@@ -10,6 +10,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import encode_proposals
+from zkd.base.pieces import joined
 from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.link_writer import DeferredPackets
@@ -39,7 +40,8 @@ class _Batch(DeferredPackets):
         if self.data:
             return self.data
         try:
-            data = encode_proposals(list(self._reader.read(self.after, self.upto)), self._kind)
+            txns = list(self._reader.read(self.after, self.upto))
+            data = joined(encode_proposals(txns, self._kind))
         except (OSError, OperatorError, apsw.Error) as e:
             log.warning("history.not_sent", peer=self.link.where, reason=str(e))
             data = b""

@@ -27,6 +27,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, PacketDecoder
+from zkd.base.pieces import Encoded
 from zkd.base.system.network import loss_code
 from zkd.server.peer.wire.compression import Inflater
 from zkd.server.peer.wire.link_writer import (
@@ -194,7 +195,7 @@ class Link(asyncio.Protocol):
         self.put(data)
         self.writer.flush_soon()
 
-    def put(self, data: bytes) -> None:
+    def put(self, data: Encoded) -> None:
         """Queue encoded packets; the caller must `flush`. A full queue ends the link, so that no
         packet is dropped silently."""
         if self.closed or not data:

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from zkd.base.pieces import Encoded, Pieces, joined
 from zkd.server.peer.wire.compression import Deflater, Linger, stored
 from zkd.zab.faults import CLOSED
 
@@ -42,7 +43,7 @@ class LinkWriter:
         self._open = False
         """True from the end of the login to the end of the link."""
         self._end_reason = ""
-        self._queue: deque[bytes | DeferredPackets | Producer] = deque()
+        self._queue: deque[Encoded | DeferredPackets | Producer] = deque()
         self.backlog_bytes = 0
         """The number of queued bytes that the transport does not have yet."""
         self.deferred_bytes = 0
@@ -104,7 +105,7 @@ class LinkWriter:
         self.backlog_bytes += packets.size
         self.deferred_bytes += packets.size
 
-    def add(self, data: bytes) -> None:
+    def add(self, data: Encoded) -> None:
         self._queue.append(data)
         self.backlog_bytes += len(data)
 
@@ -131,7 +132,10 @@ class LinkWriter:
             data = self._next_batch()
             if data:
                 self.backlog_bytes -= len(data)
-                transport.write(data)
+                if isinstance(data, bytes):
+                    transport.write(data)
+                else:
+                    transport.writelines(data.pieces)
             if self.deferred_bytes:  # a fast peer must not keep the loop
                 self.flush_soon()
                 break
@@ -146,10 +150,11 @@ class LinkWriter:
         self._writable.set()
         self.flush()
 
-    def _next_batch(self) -> bytes:
-        """Dequeue about WRITE_BYTES of packets and return them joined. If a `Producer` is at the
-        head of the queue, start the producer instead and return b""."""
+    def _next_batch(self) -> Encoded:
+        """Dequeue about WRITE_BYTES of packets and return them, joined except for large data. If a
+        `Producer` is at the head of the queue, start the producer instead and return b""."""
         queue = self._queue
+        pieces: list[bytes] = []
         batch: list[bytes] = []
         size = 0
         while queue and size < WRITE_BYTES:
@@ -159,15 +164,23 @@ class LinkWriter:
                 item = item.take()
                 if not item:
                     return b""
-            elif not isinstance(item, bytes):
-                if batch:
+            elif not isinstance(item, (bytes, Pieces)):
+                if size:
                     queue.appendleft(item)
                 else:
                     self.producing = self._loop.create_task(self._run(item))
                 break
-            batch.append(item)
             size += len(item)
-        return batch[0] if len(batch) == 1 else b"".join(batch)
+            if isinstance(item, bytes):
+                batch.append(item)
+            else:
+                batch.append(item.pieces[0])
+                pieces += (b"".join(batch), *item.pieces[1:])
+                batch = []
+        last = batch[0] if len(batch) == 1 else b"".join(batch)
+        if pieces and last:
+            pieces.append(last)
+        return Pieces(pieces) if pieces else last
 
     async def _run(self, producer: Producer) -> None:
         try:
@@ -185,7 +198,7 @@ class LinkWriter:
             if compression.deflater.waiting:
                 transport.write(self._deflate(compression, limit))
             elif self._queue:
-                compression.deflater.feed(self._next_batch())
+                compression.deflater.feed(joined(self._next_batch()))
             else:
                 return
 

@@ -53,6 +53,21 @@ def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLo
     on_loop(work())
 
 
+def test_packets_in_pieces_keep_their_place_among_others(on_loop: OnLoop) -> None:
+    async def work() -> None:
+        async with Pair() as pair:
+            sizes = [5, 10_000, 10_000, 5, 5, 700_000] * 4
+            packets = [(Kind.PROPOSAL, at, bytes([at]) * n, None) for at, n in enumerate(sizes)]
+            for packet in packets:
+                pair.leader.put(quorum.encode_in_pieces([packet]))
+            pair.leader.flush()
+            await until(lambda: len(pair.at_learner.packets) == len(packets))
+            assert pair.at_learner.packets == packets
+            assert pair.leader.writer.queued_bytes == 0
+
+    on_loop(work())
+
+
 def test_what_was_sent_before_the_end_is_read_by_a_peer_that_is_writing(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Pair() as pair:
