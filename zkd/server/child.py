@@ -22,8 +22,9 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from zkd.base.budget import FREED_HEAP
 from zkd.base.errors import OperatorError
-from zkd.base.system.heap import return_free_memory
+from zkd.base.system.heap import has_less_free, keep_freed_memory, return_free_memory
 from zkd.base.system.parent import SupervisorGone as SupervisorGone
 from zkd.config.servers import parse_membership
 from zkd.plugins.guard import Imports
@@ -43,6 +44,9 @@ STACKS_INTERVAL_S = 0.5
 TRIM_INTERVAL_S = 15.0
 """The seconds between returns of free heap pages to the system. Short-lived buffers, as of TLS
 reads, leave holes too small for the next buffer, so the heap would grow for hours."""
+FLOW_BYTES = 2 << 20
+FLOW_S = 5.0
+"""Large writes count as flowing for FLOW_S after a second with FLOW_BYTES of long messages."""
 
 
 def quiet_collector() -> None:
@@ -121,6 +125,8 @@ class Child:
     _last_alive: float = 0.0
     _last_stacks: float = 0.0
     _last_trim: float = 0.0
+    _flows_until: float = 0.0
+    """The time until which large writes count as flowing; 0 if they do not flow."""
     _bus: Bus | None = None
 
     def __post_init__(self) -> None:
@@ -175,14 +181,29 @@ class Child:
             self._last_alive = now
             self.stay_reachable()
             logs.tick_events()
-            if now - self._last_trim >= self.trim_interval_s:
-                self._last_trim = now
-                return_free_memory()
+            self._trim(now)
             if about is None:
                 self.say(alive=True)
             else:
                 serves, text = about()
                 self.say(alive=True, serves=serves, about=text)
+
+    def _trim(self, now: float) -> None:
+        """Return the heap's free pages if that is due. While large writes flow, keep FREED_HEAP for
+        the next values, because the kernel would have to clear each page again."""
+        kept = FREED_HEAP.of(self.config.memory_budget)
+        is_due = now - self._last_trim >= self.trim_interval_s
+        bus = None if self.name == "admin" else self._bus  # that process has its own rules
+        if bus is not None and bus.inbox.take_long_bytes() >= FLOW_BYTES:
+            self._flows_until = now + FLOW_S
+            keep_freed_memory(kept)
+        elif 0 < self._flows_until <= now:
+            self._flows_until, is_due = 0.0, True
+            keep_freed_memory()
+        if is_due:
+            self._last_trim = now
+            if not (self._flows_until and has_less_free(kept)):
+                return_free_memory()
 
     def report_stacks(self, number: int, frame: FrameType | None) -> None:
         """Handle SIGQUIT: send all threads' stacks to the supervisor, which logs them. Ignore a

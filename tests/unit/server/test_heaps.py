@@ -72,6 +72,23 @@ for later in (1, TRIM_INTERVAL_S):
     child.alive(1000.0 + later)
     print(anonymous_mb() - before)
 """
+FLOW = """
+import socket, sys
+from zkd.config import load
+from zkd.server.child import FLOW_BYTES, FLOW_S, TRIM_INTERVAL_S, Board, Child
+
+folder, (control, supervisor) = Path(sys.argv[1]), socket.socketpair()
+child = Child("peer", 1, load(folder / "zoo.cfg"), control, folder, Board(1))
+inbox, now = child.join_bus().inbox, 1000.0
+child.alive(now)
+before = anonymous_mb()
+for blocks, flows, seconds in ((6000, 1, TRIM_INTERVAL_S), (0, 0, FLOW_S), (12_000, 1, 99)):
+    if blocks:
+        leave_a_hole(blocks)
+    inbox.long_bytes, now = flows * FLOW_BYTES, now + seconds
+    child.alive(now)
+    print(anonymous_mb() - before)
+"""
 LARGE_BLOCKS = """
 import resource, sys
 from zkd.base.system.heap import keep_no_large_blocks, return_free_memory, reuse_large_blocks
@@ -122,3 +139,9 @@ def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2181\n")
     at_first, after_a_minute = printed_by(MAIN_LOOP, tmp_path / "zoo.cfg")
     assert after_a_minute < 4 < 32 < at_first
+
+
+def test_freed_memory_is_kept_while_large_writes_flow_within_its_bound(tmp_path) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2181\nmemory.budget=512MB\n")
+    during_flow, after_flow, beyond_bound = printed_by(FLOW, tmp_path)
+    assert max(after_flow, beyond_bound) < 4 < 20 < during_flow

@@ -22,11 +22,23 @@ class _Allocator(ctypes.Structure):
     _fields_ = [(name, ctypes.c_void_p) for name in ("ctx", "malloc", "calloc", "realloc", "free")]
 
 
-def keep_freed_memory() -> None:
+class _HeapFigures(ctypes.Structure):
+    """struct mallinfo2 of glibc 2.33 and later."""
+
+    _fields_ = [
+        (name, ctypes.c_size_t)
+        for name in (
+            *("arena", "ordblks", "smblks", "hblks", "hblkhd"),
+            *("usmblks", "fsmblks", "uordblks", "fordblks", "keepcost"),
+        )
+    ]
+
+
+def keep_freed_memory(most: int = KEPT_BYTES) -> None:
     """Let the C library keep some of the memory that is freed. By itself it returns the buffers of
     each large message to the system, which has to clear all pages of the next one: a third of a
     front-end's time with values of 10 kB."""
-    _call("mallopt", M_TRIM_THRESHOLD, KEPT_BYTES)
+    _call("mallopt", M_TRIM_THRESHOLD, max(most, KEPT_BYTES))
     _call("mallopt", M_MMAP_THRESHOLD, MAPPED_BYTES)
 
 
@@ -76,6 +88,14 @@ def keep_objects_in_heap() -> None:
 def return_free_memory() -> None:
     """Give the kernel the heap's free pages, also those between blocks that are in use."""
     _call("malloc_trim", 0)
+
+
+def has_less_free(size: int) -> bool:
+    """Return whether the heap's free blocks are known to total less than `size` bytes."""
+    if not hasattr(_LIBC, "mallinfo2"):
+        return False
+    _LIBC.mallinfo2.restype = _HeapFigures
+    return bool(_LIBC.mallinfo2().fordblks < size)
 
 
 def _call(name: str, *arguments: int) -> None:
