@@ -241,7 +241,7 @@ def main(command: CommandLine) -> bool:
     command.option(
         "--members", 3 if is_release else 1, "servers on each side, except for monitoring"
     )
-    command.option("--python --before", None, "release, logins: the Python of an earlier zkd")
+    command.option("--python", None, "release, logins: the Python of an earlier zkd")
     command.option("--tested", None, "release: the Python of the later zkd (default: this one)")
     variable = {"metavar": "NAME=VALUE"}
     command.option("--env", [], "release: a variable for the earlier zkd", **variable)
