@@ -18,6 +18,7 @@ from tests.performance.bench.compare import Contender
 from tests.performance.bench.generator import BenchError
 from zkd import config as configuration
 from zkd.base.bus.queries import Flush, Query, Reply, Statistics
+from zkd.base.errors import OperatorError
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.local.processes import ask
 from zkd.storage.database import PAGE_BYTES
@@ -148,6 +149,17 @@ def _recorded(data_dir: Path) -> int:
     return max((file.last for file in files if isinstance(file, SegmentFile)), default=0)
 
 
+def _ask_storage(config: configuration.Config, query: Query) -> Reply:
+    """Ask until storage answers. With a large backlog, it reads no messages during a flush."""
+    end = time.monotonic() + WITHIN_S
+    while True:
+        try:
+            return ask(config, ("storage",), query)["storage"]
+        except OperatorError as error:
+            if error.code != "no_answer" or time.monotonic() > end:
+                raise BenchError(str(error)) from None
+
+
 def settle(server: Contender) -> None:
     """Wait until the servers have no work left from their writes. Raises BenchError.
 
@@ -160,7 +172,7 @@ def settle(server: Contender) -> None:
     configs = [configuration.load(file) for file in server.configs]
 
     def storages(query: Query) -> list[Reply]:
-        return [ask(config, ("storage",), query)["storage"] for config in configs]
+        return [_ask_storage(config, query) for config in configs]
 
     def is_flushed() -> bool:
         storages(Flush(0.0))
