@@ -10,7 +10,6 @@ import resource
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -92,7 +91,7 @@ def test_prefetching_is_on_only_while_the_waits_outweigh_it(
     prefetcher, pages, monkeypatch, wait_ms, percent, pays
 ):
     """A third of the waits are much longer, because the thread has also waited for a CPU."""
-    usages = (SimpleNamespace(ru_inblock=-blocks) for blocks in itertools.count(1))
+    usages = (resource.struct_rusage([-blocks] * 16) for blocks in itertools.count(1))
     monkeypatch.setattr(resource, "getrusage", lambda _: next(usages))
     prefetcher.fetch_all(PATHS[:1])
     cached, chance, prefetched = set(pages.present), random.Random(1), 0

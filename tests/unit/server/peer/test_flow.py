@@ -58,6 +58,7 @@ class Small(Member):
             self.links,
         )  # fmt: skip
         self.transport = Mock(get_write_buffer_size=lambda: 0, is_closing=lambda: True)
+        self.transport.writelines = lambda pieces: self.transport.write(b"".join(pieces))
         for name in ("write", "abort", "pause_reading", "resume_reading"):
             getattr(self.transport, name).return_value = None
         self.link = self.connected()
@@ -247,7 +248,6 @@ def test_a_slow_learner_gets_the_same_packets_from_the_log(member):
     lag(member)
     assert member.link.writer.memory_bytes < 6_000_000 < member.link.writer.queued_bytes
     assert member.needed == [EPOCH + 5]
-    member.transport.writelines = lambda pieces: member.transport.write(b"".join(pieces))
     member.link.resume_writing()
     member.loop.run()
     written = b"".join(call.args[0] for call in member.transport.write.call_args_list)
