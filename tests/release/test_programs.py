@@ -30,7 +30,7 @@ AREAS = tomllib.loads((ROOT / "tests/mutations/areas.toml").read_text())
 
 PARTS = {
     "faults": [
-        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 100, 101, 200)),
+        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 100, 101, 300)),
         "faults.nemesis --seed 1 --small",
         "faults.nemesis --seed 103 --cold",
         f"faults.simulation --sample 3000 --jobs {CORES}",

@@ -4,8 +4,9 @@
 
 Each position is a zxid. The log up to `received` was handed to the disk, up to `logged` it is
 durable, up to `committed` it is never undone, and up to `delivered` clients may see it. `committed`
-may be ahead of `logged`, because a quorum does not need this disk. Truncation lowers `received` and
-`logged`, but never below `committed`. Only a snapshot resets all four.
+may be ahead of `logged`. Either a quorum does not need this disk, or the commit is an early one,
+which holds only once this disk has the transaction. Truncation lowers `received` and `logged`, but
+never below `committed`. Only a snapshot resets all four.
 """
 
 from __future__ import annotations

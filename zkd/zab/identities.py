@@ -30,6 +30,7 @@ _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
 _COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
+_EARLY_COMMITS: Final = "early_commits"
 _FOUNDS: Final = "founds"
 _REACHED: Final = "reached"
 _ROLLED_BACK: Final = "rolled_back"
@@ -217,7 +218,12 @@ class Abstention:
 
 
 def statement(
-    identity: EnsembleIdentity, committed: int, last: int, progress: DiskMarks | None = None
+    identity: EnsembleIdentity,
+    committed: int,
+    last: int,
+    progress: DiskMarks | None = None,
+    *,
+    early_commits: bool = False,
 ) -> bytes:
     """Encode a learner's identity for FOLLOWERINFO. It names the last committed zxid if the log
     ends in a later epoch. An old volume can let two leaders use that epoch, so a zxid of it in
@@ -227,6 +233,8 @@ def statement(
         fields[_COMMITTED] = committed
     if progress is not None and (progress.rolled_back or progress.loss_accepted):
         fields[_ROLLED_BACK] = progress.rolled_back
+    if early_commits:
+        fields[_EARLY_COMMITS] = True
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
@@ -240,6 +248,11 @@ def read_rolled_back(stated: bytes) -> bool | None:
     if it is old, False if an operator has accepted its loss, and otherwise None."""
     verdict = json.loads(stated).get(_ROLLED_BACK)
     return verdict if isinstance(verdict, bool) else None
+
+
+def asks_for_early_commits(stated: bytes) -> bool:
+    """Return whether a statement that `read_identity` has accepted asks for early commits."""
+    return json.loads(stated).get(_EARLY_COMMITS) is True
 
 
 def _zxid(zxid: object) -> int:

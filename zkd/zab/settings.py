@@ -69,6 +69,8 @@ class ZabSettings:
     """The servers of this server's region, itself included; empty if it has no region."""
     side_connections: bool = False
     """Use a second connection between leader and learner, on which no proposals delay pings."""
+    early_commits: bool = False
+    """Send and accept a COMMIT before the ack of a follower that forms a quorum with the leader."""
     heartbeat_timeout_ms: int = 0
     """The minimum silence after which another server is suspected to be dead; 0: no heartbeats."""
     observer_delay_ms: int = 0

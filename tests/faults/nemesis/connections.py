@@ -33,6 +33,7 @@ _NOTICED_WITHIN_S = 1.0
 _CLOSING_KINDS = frozenset({
     "kill", "kill-some", "kill-all", "vanish", "power", "power-all", "wipe", "foreign", "roll-back",
     "rolling-restart", "disk-fails", "disk-full", "cut-clients", "reset-clients", "remove",
+    "power-slow",
 })  # fmt: skip
 _CLOSES_ALL = re.compile(r" member\.disk_stalled | member\.synchronising by=SNAP ")
 _ROLE_ENDS = re.compile(r" member\.(role|begins) ")

@@ -20,6 +20,7 @@ _EXPLAINED = {
     "disk-fails": r"",
     "power": r"",
     "power-all": r"",
+    "power-slow": r"",
     "freeze-process": _STALLED,
     "freeze": _STALLED,
     "freeze-all": _STALLED,

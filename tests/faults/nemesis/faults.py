@@ -11,6 +11,7 @@ import math
 import re
 import shutil
 import signal
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,7 @@ from tests.harness.words import four_letters_async
 FOREVER = float("inf")
 _RESETS_EVERY_S = 0.7
 _ELECTS_WITHIN_S = 3.0
+_STALL_MS = 60_000
 _FILLS_WITHIN_S = 0.4
 """The clients of a member have writes in flight after this time."""
 
@@ -209,16 +211,41 @@ async def disk_fails(site: Site, fault: Fault) -> None:
 
 
 async def power(site: Site, fault: Fault) -> None:
+    async with site.held(*fault.members):
+        await _lose_power(site, fault.members, fault.lasts_s)
+
+
+async def _lose_power(site: Site, sids: Sequence[int], seconds: float) -> None:
     """The processes stop first, without a wait for their syncs: a machine without power does not
     tell its clients that reads fail."""
-    disks = [site.disks[sid] for sid in fault.members]
-    async with site.held(*fault.members):
-        for server in (site.servers[sid] for sid in fault.members):
-            process_tree.signal_all(server.all_pids() if server.running else (), signal.SIGSTOP)
-        await asyncio.gather(*(asyncio.to_thread(disk.power_off) for disk in disks))
-        await site.crash(*fault.members)
-        returns = (asyncio.to_thread(disk.power_on) for disk in disks)
-        await asyncio.gather(asyncio.sleep(fault.lasts_s), *returns)
+    disks = [site.disks[sid] for sid in sids]
+    for server in (site.servers[sid] for sid in sids):
+        process_tree.signal_all(server.all_pids() if server.running else (), signal.SIGSTOP)
+    await asyncio.gather(*(asyncio.to_thread(disk.power_off) for disk in disks))
+    await site.crash(*sids)
+    returns = (asyncio.to_thread(disk.power_on) for disk in disks)
+    await asyncio.gather(asyncio.sleep(seconds), *returns)
+
+
+async def power_during_stall(site: Site, fault: Fault) -> None:
+    """One voter is down and another voter's disk stalls when the power fails everywhere. These two
+    start first, and lack any write that was acknowledged during the stall."""
+    stalled, down, *others = fault.members
+    async with site.held(*others):
+        async with site.held(stalled, down):
+            await site.crash(down)
+            await asyncio.sleep(fault.lasts_s)
+            await asyncio.to_thread(site.disks[stalled].slow, _STALL_MS)
+            await asyncio.sleep(_FILLS_WITHIN_S)
+            await _lose_power(site, (stalled, *others), 0)
+        await _let_elect(site, stalled, down)
+
+
+async def _let_elect(site: Site, *sids: int) -> None:
+    """Give these members the time to start, and to elect a leader if they can."""
+    for sid in sids:
+        await until_async(partial(four_letters_async, site.address(sid), "srvr"), FOREVER)
+    await asyncio.sleep(_ELECTS_WITHIN_S)
 
 
 async def wipe(site: Site, fault: Fault) -> None:
@@ -251,9 +278,7 @@ async def roll_back(site: Site, fault: Fault) -> None:
             await site.crash(old, *others)
             await asyncio.to_thread(copy_data, copy, site.data(old))
             await asyncio.to_thread(site.sync, old)
-        for sid in (old, behind):
-            await until_async(partial(four_letters_async, site.address(sid), "srvr"), FOREVER)
-        await asyncio.sleep(_ELECTS_WITHIN_S)
+        await _let_elect(site, old, behind)
     await asyncio.to_thread(shutil.rmtree, copy)
 
 

@@ -117,10 +117,11 @@ _ALL = (
     _of_modes("reset", Aim.ONE),
     _of_modes("reset-clients", Aim.ONE),
     Kind("roll-back", Aim.ALL, (*_VOLUME, MEMBERSHIP), Needs.MODES, weight=30),
+    Kind("power-slow", Aim.ALL, (*_VOLUME, MEMBERSHIP), Needs.MODES, weight=15, lasts_s=(1.0, 3.2)),
     Kind("bypass", Aim.ALL, (PROCESSES,), Needs.RELAYED, weight=8, lasts_s=(1.2, 2.2)),
 )
 KINDS = {kind.name: kind for kind in _ALL}
-ON_DISKS = frozenset({"disk-full", "disk-slow", "disk-fails", "power", "power-all"})
+ON_DISKS = frozenset({"disk-full", "disk-slow", "disk-fails", "power", "power-all", "power-slow"})
 """The kinds that need tests/harness/disks.py."""
 PLANNED = frozenset({"move-leader", "rolling-restart", "change-release", "backup", "restore"})
 """Routine work. An episode that has only these kinds is quiet, and must raise no alarm."""

@@ -18,6 +18,8 @@ MODES_FROM = 100
 """Lower seeds mix releases. From this seed on, ensembles have modes such as relays."""
 ROLLBACKS_FROM = 200
 """From this seed on, volumes are also rolled back."""
+SLOW_POWER_FROM = 300
+"""From this seed on, the power also fails while a disk stalls."""
 EPISODES = 15
 FAULTS_AT_ONCE = (1, 1, 1, 2, 3, 4, 4, 5)
 BEGINS_S = (0.0, 1.5)
@@ -107,8 +109,8 @@ def plan(seed: int, *, small: bool = False, cold: bool = False) -> Plan:
         topology = replace(topology, releases=3 * ZKD, voters=3)
     topology = replace(topology, small=small, cold=cold)
     kinds = [kind for kind in KINDS.values() if kind.needs.met_by(topology)]
-    if seed < ROLLBACKS_FROM:
-        kinds = [kind for kind in kinds if kind.name != "roll-back"]
+    first_seeds = {"roll-back": ROLLBACKS_FROM, "power-slow": SLOW_POWER_FROM}
+    kinds = [kind for kind in kinds if seed >= first_seeds.get(kind.name, 0)]
     episodes = (Episode(number, _faults(rng, topology, kinds)) for number in range(1, EPISODES + 1))
     return Plan(seed, topology, tuple(episodes))
 

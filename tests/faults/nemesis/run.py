@@ -83,6 +83,7 @@ def strikes(operator: Operator) -> dict[str, Strike]:
         "disk-slow": faults.disk_slow,
         "disk-fails": faults.disk_fails,
         **dict.fromkeys(("power", "power-all"), faults.power),
+        "power-slow": faults.power_during_stall,
         "clock": faults.clock,
         "wipe": faults.wipe,
         "roll-back": faults.roll_back,

@@ -33,6 +33,8 @@ class Safeguard:
 
 
 _LEASES, _RESUMPTION = "zkd/zab/sessions/leases.py", "zkd/zab/sessions/resumption.py"
+_BROADCAST = "zkd/zab/leading/broadcast.py"
+_LOST_WRITE = r"^registers: "
 SAFEGUARDS = {
     "leases": Safeguard(
         102,
@@ -72,6 +74,40 @@ SAFEGUARDS = {
         (
             Substitution("zkd/zab/peer.py", "reached >= mark:", "True:"),
             Substitution("zkd/zab/leading/learner_handler.py", "reached < mark:", "False:"),
+        ),
+    ),
+    "leader-log": Safeguard(
+        332,
+        (5,),
+        _LOST_WRITE,
+        (
+            Substitution(
+                _BROADCAST,
+                "self._state, self._state.positions.logged\n",
+                "self._state, self.proposed\n",
+            ),
+            Substitution(
+                _BROADCAST,
+                "            self.beat_if_due()\n",
+                "            self.commit_early()\n            self.beat_if_due()\n",
+            ),
+        ),
+    ),
+    "follower-log": Safeguard(
+        324,
+        (10,),
+        _LOST_WRITE,
+        (
+            Substitution(
+                "zkd/zab/learning/following.py",
+                "            state.positions.commit(committed)\n",
+                "            state.positions.commit(committed)\n"
+                "            state.positions.delivered = committed\n"
+                "            state.out.append(outputs.Committed(committed))\n",
+            ),
+            Substitution(
+                "zkd/zab/invariants.py", "min(positions.committed, positions.logged)", "1 << 63"
+            ),
         ),
     ),
     "ensemble-id": Safeguard(

@@ -110,6 +110,9 @@ OF_THE_SIMULATION = {
     *("resume without a barrier", "resume without a presence check"),
     *("resume without a revalidation", "go on behind a lost request", "spare no session"),
     *("take any mark for delivered", "reply for the whole lease"),
+    *("commit early before the leaders sync", "commit early without a quorum"),
+    *("deliver an early commit before sync", "forget early commits"),
+    "take an empty log for all that was delivered",
 }
 """They break its disk, need members that change, or break what zkd adds to the protocol that the
 files describe. tests/unit/zab has their tests."""

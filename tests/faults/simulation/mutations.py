@@ -447,6 +447,70 @@ def _reply_for_the_whole_lease() -> list[Patch]:
     return [(leases, "REPLY_SHARE", 1)]
 
 
+def _commit_early_before_the_leaders_sync() -> list[Patch]:
+    propose, commit_early = Leader.propose, Broadcast.commit_early
+
+    def proposing(self: Leader, txns: Sequence[Txn]) -> None:
+        propose(self, txns)
+        positions = self.state.positions
+        logged, positions.logged = positions.logged, positions.received
+        commit_early(self.broadcast)
+        positions.logged = logged
+
+    return [(Leader, "propose", proposing), (Broadcast, "commit_early", lambda self: None)]
+
+
+def _deliver_an_early_commit_before_sync() -> list[Patch]:
+    """The follower's clients get the transactions that are on their way to its disk."""
+    take, deliver = Following.take, Node._deliver
+
+    def taking(self: Following, txns: list[Txn], committed: int) -> None:
+        take(self, txns, committed)
+        positions = self._state.positions
+        if positions.committed > positions.delivered:
+            positions.delivered = positions.committed
+            self._state.out.append(o.Committed(positions.committed))
+
+    def delivering(self: Node, zxid: int) -> None:
+        appends = [one.what for one in self._orders if isinstance(one.what, o.Append)]
+        rows = self.disk.above(self.delivered, zxid)
+        rows += [txn for one in appends for txn in one.txns if self.delivered < txn[0] <= zxid]
+        with mock.patch.object(self.disk, "above", return_value=rows):
+            deliver(self, zxid)
+
+    return [(Following, "take", taking), (Node, "_deliver", delivering)]
+
+
+def _commit_early_without_a_quorum() -> list[Patch]:
+    commit_early = Broadcast.commit_early
+
+    def committing(self: Broadcast) -> None:
+        verifiers, self._state.verifiers = self._state.verifiers, ()
+        commit_early(self)
+        self._state.verifiers = verifiers
+
+    return [(Broadcast, "commit_early", committing)]
+
+
+def _forget_early_commits() -> list[Patch]:
+    def settling(self: Broadcast, handler: LearnerHandler) -> bool:
+        self._early.pop(handler.sid, None)
+        return True
+
+    return [(Broadcast, "settle_early_commits", settling)]
+
+
+def _take_an_empty_log_for_all_that_was_delivered() -> list[Patch]:
+    settle = Broadcast.settle_early_commits
+
+    def settling(self: Broadcast, handler: LearnerHandler) -> bool:
+        if not handler.last_zxid:
+            self._early.pop(handler.sid, None)
+        return settle(self, handler)
+
+    return [(Broadcast, "settle_early_commits", settling)]
+
+
 MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
     make.__name__.lstrip("_").replace("_", " "): make
     for make in (
@@ -503,6 +567,11 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _keep_watches_over_a_snapshot,
         _keep_writes_over_a_snapshot,
         _read_from_an_older_snapshot,
+        _commit_early_before_the_leaders_sync,
+        _deliver_an_early_commit_before_sync,
+        _commit_early_without_a_quorum,
+        _forget_early_commits,
+        _take_an_empty_log_for_all_that_was_delivered,
     )
 }
 

@@ -47,9 +47,12 @@ some clients own locks. These lives are the shortest."""
 MARKED = 120_000
 """From this seed on some servers or all detect old disks, and volumes are often rolled back. These
 lives are short, and have no trial."""
+EARLY = 200_000
+"""From this seed on some servers or all use early commits, and acks are often lost. Most of these
+lives begin with three voters. They are short, and in half of them connections outlast a role."""
 
 BOUNDS = (0, RECONFIGURED, EDITED, FLUSHED, OPERATED, RESUMED, BEATING, RELAYED, STALE, MARKED)
-RANGES = [range(first, end) for first, end in itertools.pairwise((*BOUNDS, 10**6))]
+RANGES = [range(first, end) for first, end in itertools.pairwise((*BOUNDS, EARLY, 10**6))]
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -132,6 +135,8 @@ class Plan:
     restart_peer: int = 0
     fall_behind: int = 0
     marking: tuple[bool, ...] = ()  # whether each server in turn detects old disks
+    committing_early: tuple[bool, ...] = ()  # whether each server in turn uses early commits
+    lose_ack: int = 0
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -157,6 +162,8 @@ class Plan:
         if self.identities:
             group.identifying = set(group.nodes)
         group.marking = set(itertools.compress(group.nodes, itertools.cycle(self.marking)))
+        early = itertools.cycle(self.committing_early)
+        group.committing_early = set(itertools.compress(group.nodes, early))
         timeouts = zip(group.nodes, itertools.cycle(self.beating))
         group.beating = {sid: timeout_ms for sid, timeout_ms in timeouts if timeout_ms}
         group.snapshot_ms = self.snapshot_ms
@@ -202,6 +209,8 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    if seed >= EARLY:
+        return _with_early_commits(seed)
     if seed >= MARKED:
         return _with_marks(seed)
     the_plan = _with_operations(seed)
@@ -218,15 +227,31 @@ def plan(seed: int) -> Plan:
 
 
 def sample(count: int, key: str) -> list[int]:
-    """Return seeds from each range in turn. The key, such as a commit, determines them."""
-    rng = random.Random(key)
-    return [rng.choice(seeds) for seeds in itertools.islice(itertools.cycle(RANGES), count)]
+    """Return seeds from each range in turn. The key, such as a commit, determines them. The last
+    range has five turns, because only its servers have all that a real server has."""
+    rng, turns = random.Random(key), itertools.cycle(RANGES + 4 * RANGES[-1:])
+    return [rng.choice(seeds) for seeds in itertools.islice(turns, count)]
 
 
 def seeds_with(trial: str, count: int) -> list[int]:
     """The first seeds from STALE on that end with this trial."""
     seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
     return list(itertools.islice(seeds, count))
+
+
+def _with_early_commits(seed: int) -> Plan:
+    dice = random.Random(f"early commits {seed}")
+    plans = (plan(dice.randrange(MARKED, EARLY)) for _ in itertools.count())
+    the_plan = next(one for one in plans if one.voters == 3 or seed % 5 == 0)
+    the_plan = dataclasses.replace(the_plan, seed=seed, clients=2, rounds=2 * the_plan.rounds)
+    if seed % 2 == 0:
+        the_plan = _with_lasting_clients(the_plan, seed)
+    return dataclasses.replace(
+        the_plan,
+        committing_early=tuple(bool(seed % 7) or dice.random() < 0.6 for _ in range(7)),
+        lose_ack=dice.choice((0, 10, 30)),
+        old_volume=the_plan.old_volume // 4,
+    )
 
 
 def _with_marks(seed: int) -> Plan:

@@ -135,6 +135,7 @@ class Life:
                 "strand",
                 "restart_peer",
                 "fall_behind",
+                "lose_ack",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
@@ -379,6 +380,33 @@ class Life:
         group.run(dice.randint(200, 1500))
         for node in group.nodes.values():
             node.slow_ms = 0
+
+    def _lose_ack(self) -> None:
+        """A follower delivers what the leader has not committed, and comes back, with or without
+        its data. Often the other servers then lose power, and the leader returns last."""
+        group, dice, leader = self.group, self.dice, self.group.leader()
+        followers = [n for n in group.nodes.values() if n.role is ServerState.FOLLOWING]
+        if leader is None or not followers:
+            return
+        follower = followers.pop(dice.randrange(len(followers)))
+        for node in followers:
+            node.disk_stalled_until_ms = group.now + dice.randint(500, 1000)
+        link = (follower.sid, leader.sid)
+        group.network.cut_links.add(link)
+        group.write(b"early")
+        if group.run(200, lambda: follower.delivered > leader.delivered):
+            group.count("followers ahead of the leader")
+        group.network.cut_links.discard(link)
+        for conn in list(follower.conns.values()):
+            group.cut(conn)
+        if dice.random() < 0.5 and self.plan.wipe and not self.volumes.at_risk():
+            self.volumes.wipe_at_once(follower)
+        group.run(100, lambda: not follower.serving)
+        if group.run(800, lambda: follower.serving) and dice.random() < 0.5:
+            for node in (leader, follower, *followers):
+                node.crash()
+                group.after(2000 if node is leader else 10, partial(group.restart, node))
+            self._lasts(2000)
 
     def _trap(self) -> None:
         """Whoever next sends one of these crashes right after it."""

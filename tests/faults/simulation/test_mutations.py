@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.faults.simulation.mutations import MUTATIONS, mutated
-from tests.faults.simulation.plan import EDITED, MARKED, RELAYED, seeds_with
+from tests.faults.simulation.plan import EARLY, EDITED, MARKED, RELAYED, seeds_with
 from tests.faults.simulation.run import Result, run
 
 TELLING = frozenset({"durable", "promises"})
@@ -42,6 +42,7 @@ def case(
 
 EDITING = range(EDITED, EDITED + 20)
 MARKING = range(MARKED, MARKED + 100)
+AHEAD = range(EARLY, EARLY + 20)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -101,6 +102,11 @@ CASES = [
     case("confirm at the relay", "locks", seeds=SPLIT),
     case("never suspect the leader", "silence", seeds=(60001, 60008, 60000)),
     case("agree with every suspicion", "silence", seeds=(60009, 60014, 60027)),
+    case("commit early before the leaders sync", "future", seeds=AHEAD),
+    case("deliver an early commit before sync", "future", seeds=AHEAD),
+    case("commit early without a quorum", "future", seeds=AHEAD),
+    case("forget early commits", "history", "rejoins", seeds=AHEAD),
+    case("take an empty log for all that was delivered", "rejoins", seeds=(200017, 200049)),
 ]
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.faults.simulation.plan import (
     BEATING,
+    EARLY,
     EDITED,
     FLUSHED,
     GENTLE,
@@ -166,6 +167,13 @@ def test_old_volumes_are_found() -> None:
     results = [run(seed) for seed in range(MARKED, MARKED + 20)]
     assert {one.plan.seed: one.failure for one in results if one.failure} == {}
     for what in ("old volumes with witnesses", "old disks found"):
+        assert any(one.counts[what] for one in results)
+
+
+def test_followers_may_be_ahead_of_their_leader() -> None:
+    results = [run(seed) for seed in range(EARLY, EARLY + 20)]
+    assert {one.plan.seed: one.failure for one in results if one.failure} == {}
+    for what in ("first deliveries by followers", "followers ahead of the leader"):
         assert any(one.counts[what] for one in results)
 
 

@@ -29,7 +29,7 @@ from zkd.zab.zxid import epoch_of
 ONE_HISTORY = frozenset(
     {
         *("history", "leaders", "future", "promises", "sessions", "syncs", "configurations"),
-        *("acknowledged", "locks", "accused"),
+        *("acknowledged", "locks", "accused", "rejoins"),
         *ledger.RULES,
     }
 )
@@ -188,6 +188,9 @@ class Volumes:
             node = self._victim()
             behind = self._leave_some_behind(node)
             self._exchange(node, self._empty(node), behind, "wiped volumes")
+
+    def wipe_at_once(self, node: Node) -> None:
+        self._exchange(node, self._empty(node), (), "wiped volumes")
 
     def mount_foreign(self) -> None:
         """Later the operator notices the mistake, and mounts the right volume or an empty one. Only

@@ -4,6 +4,7 @@
     leaders     one established leader an epoch; a quorum has kept its epoch, and unless a later
                 one is established it has everything that any server ever delivered
     future      what is delivered first anywhere is durable at a quorum of the voters
+    rejoins     a follower that returns to its leader has all that it has delivered ahead of it
     promises    nobody goes below an epoch it has promised, or promises one to two leaders, whatever
                 it has forgotten meanwhile
     durable     what a server tells of its log and its epochs is on its disk at that moment
@@ -65,8 +66,6 @@ class Checks:
         """The longest that any server has delivered."""
         self.told = 0
         """The last zxid that a client was told of."""
-        self.acknowledged = 0
-        """How many transactions of `history` an established leader has delivered."""
         self.leaders: dict[int, int] = {}
         self._promised: dict[int, int] = {}
         self._promises: dict[tuple[int, int], int] = {}
@@ -75,6 +74,8 @@ class Checks:
         self._votes: dict[tuple[int, int], tuple[int, int]] = {}
         """Of which second, and how many, by who told whom."""
         self._ended: set[int] = set()
+        self._delivered_early: dict[int, Txn] = {}
+        """The last transaction that each follower has delivered before all other servers."""
 
     def demand(self, held: bool, rule: str, what: str) -> None:
         if not held and rule not in self.group.without:
@@ -84,6 +85,7 @@ class Checks:
         """A recovery or a restore has left these transactions and these members."""
         self.history, self.membership = list(history), membership
         self._given_version = membership.version
+        self._delivered_early.clear()
 
     def forget_promises(self, sid: int) -> None:
         """A server with another volume cannot know what it has promised."""
@@ -147,8 +149,6 @@ class Checks:
             )
         for txn in mine[len(history) :]:
             self._first_delivery(node, txn)
-        if node.role is ServerState.LEADING and node.serving:
-            self.acknowledged = max(self.acknowledged, len(mine))
 
     def final(self, node: Node, zxid: int) -> None:
         """A learner could write its tree up to `zxid`, before UPTODATE."""
@@ -168,6 +168,9 @@ class Checks:
         self.demand(zxid > before, "history", f"{text(zxid)} after {text(before)}")
         self.history.append(txn)
         self.group.guarantees.committed(node, txn)
+        if node.role is ServerState.FOLLOWING and node.sid in self.group.committing_early:
+            self.group.count("first deliveries by followers")
+            self._delivered_early[node.sid] = txn
         have = {sid for sid, disk in self.group.volumes() if disk.holds(txn)}
         self.demand(
             self._is_quorum(have), "future", f"{text(zxid)} on {node.sid}, durable at {have} alone"
@@ -267,6 +270,9 @@ class Checks:
             epoch = epoch_of(zxid)
             self.demand(disk.current >= epoch, "durable", f"{sid} follows in {epoch} too early")
             self.demand(epoch >= promised, "promises", f"{sid} follows {epoch} after {promised}")
+            early = self._delivered_early.get(sid)
+            if early is not None and epoch_of(early[0]) == epoch:
+                self.demand(disk.holds(early), "rejoins", f"{sid} follows without {text(early[0])}")
         elif kind in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO):
             accepted = epoch_of(zxid)
             self.demand(

@@ -123,6 +123,8 @@ class Group:
         releases do."""
         self.marking: set[int] = set()
         """The servers that keep the marks of the voters' disks, while they know identities."""
+        self.committing_early: set[int] = set()
+        """The servers that send and accept early commits, while they know identities."""
         self.beating: dict[int, int] = {}
         """The servers that use heartbeats and short elections from their next start on, each with
         its least timeout. The others behave as earlier releases do."""

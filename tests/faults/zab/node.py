@@ -136,6 +136,8 @@ class Node:
         )
         self.members = disk.committed or group.files.get(self.sid, group.membership)
         settings = group.settings
+        if self.sid in group.committing_early:
+            settings = replace(settings, early_commits=True)
         if self.sid in group.by_master:
             settings = replace(settings, behind_master=True)
         if self.sid in group.beating:

@@ -142,6 +142,13 @@ class OwnSettings:
         "and large answers to other members. Small writes to a remote observer then wait up to "
         "50 ms for each other.",
     )
+    quorum_early_commits: bool = own(
+        "quorum.earlyCommits",
+        kinds.BOOL,
+        True,
+        "Let a follower answer a write after one round trip to the leader instead of two, if the "
+        "two servers form a quorum and both enable it. The write is on both disks by then.",
+    )
     quorum_answers: bool = own(
         "quorum.answers",
         kinds.BOOL,

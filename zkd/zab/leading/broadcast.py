@@ -3,12 +3,15 @@
 A zxid is committed when it is durable at a quorum of every configuration; the leader's own disk
 counts as an ack. A proposal stays in memory until it is committed and durable here.
 
+A follower that forms a quorum with the leader gets its COMMIT *early*, as soon as the proposal is
+durable here. It delivers only what it has logged, so its own disk completes the quorum.
+
 A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
 followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
 numbered quorum check: QUORUM_CHECK, or else PING, which Apache's learners answer in
 order. A report of session activity needs the same check, but waits for no commit.
 
-Source: `Leader.java`; docs/development/quorum-protocol.md 8.
+Source: `Leader.java`; docs/development/quorum-protocol.md 8, and zab.md for early commits.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from zkd.zab.outputs import Confirmed, SendCommits, SendInforms, SendPackets, Se
 from zkd.zab.quorum import joint_point
 from zkd.zab.reconfiguration import next_leader, stays_leader
 from zkd.zab.state import PeerState
-from zkd.zab.zxid import COUNTER_MAX, start_of, text
+from zkd.zab.zxid import COUNTER_MAX, epoch_of, start_of, text
 
 CUT_OFF_TIMEOUTS: Final = 2
 """A leader steps down if a quorum of followers is silent for this many heartbeat timeouts."""
@@ -58,6 +61,8 @@ class Broadcast:
         self.proposed = self.committed = state.positions.logged
         self.bodies: dict[int, bytes] = {}
         """The proposals that are not yet both committed and durable here, by zxid."""
+        self._early: dict[int | None, int] = {}
+        """By server ID: a follower's last early commit. An entry outlasts the connection."""
 
         self.syncs: list[AwaitingQuorum] = []
         self._reports: deque[AwaitingQuorum] = deque()
@@ -155,18 +160,25 @@ class Broadcast:
         self.deliver()
 
     def _send_commits(self, last: int) -> None:
+        self._send_missing_commits(self._learners.forwarding(observers=False), last)
         first, self.committed = self.committed + 1, last
-        out = self._state.out
-        followers = self._learners.forwarding(observers=False)
-        if followers:
-            out.append(SendCommits([handler.conn for handler in followers], first, last))
         observers = self._learners.forwarding(observers=True)
         if observers:
             bodies = self.bodies
             txns = [(zxid, bodies[zxid]) for zxid in range(first, last + 1)]
-            out.append(SendInforms([handler.conn for handler in observers], txns))
+            self._state.out.append(SendInforms([handler.conn for handler in observers], txns))
         if self.syncs:
             self._answer_syncs()
+
+    def _send_missing_commits(self, followers: list[LearnerHandler], last: int) -> None:
+        """Send each of these followers the COMMITs up to `last` that it has not been sent."""
+        conns_from: dict[int, list[int]] = {}
+        for handler in followers:
+            first = max(self.committed, self._early.get(handler.sid, 0)) + 1
+            if first <= last:
+                conns_from.setdefault(first, []).append(handler.conn)
+        for first, conns in conns_from.items():
+            self._state.out.append(SendCommits(conns, first, last))
 
     def _commit_reconfiguration(self, zxid: int) -> Vote | None:
         """Commit the reconfig at `zxid`. Returns the vote for the next leader, if it changes."""
@@ -198,6 +210,36 @@ class Broadcast:
                 del bodies[zxid]
         if self.syncs:
             self._answer_syncs()
+
+    # ---- early commits
+
+    def commit_early(self) -> None:
+        """Send COMMIT for what is durable here to each follower whose ack would commit it."""
+        state, logged = self._state, self._state.positions.logged
+        if logged <= self.committed or state.last_seen.version > state.committed.version:
+            return
+        for handler in self._learners.in_phase(HandlerPhase.LIVE):
+            sid = handler.sid
+            if sid is None or not handler.takes_early_commits or handler.observer:
+                continue
+            if all(verifier.contains_quorum({state.sid, sid}) for verifier in state.verifiers):
+                last = min([logged] + [one.zxid for one in self.syncs if one.conn == handler.conn])
+                self._send_missing_commits([handler], last)
+                self._early[sid] = last
+
+    def settle_early_commits(self, handler: LearnerHandler) -> bool:
+        """Commit what a returning learner may have delivered ahead of this leader, so that its
+        synchronization does not remove that. False if the other followers must commit it first."""
+        early = self._early.get(handler.sid, 0)
+        if early > self.committed:
+            if handler.rolled_back or epoch_of(handler.last_zxid) != self._epoch:
+                return False  # its log does not show what it has delivered
+            self._commit_up_to(min(early, handler.last_zxid))
+        self._early.pop(handler.sid, None)
+        if not handler.observer:
+            return True
+        # A follower may have passed its early commits on to this observer.
+        return min(handler.last_zxid, max(self._early.values(), default=0)) <= self.committed
 
     # ---- syncs and reports
 

@@ -425,6 +425,10 @@ class Leader:
         return self.state.positions.delivered if serves else self.history_end
 
     def _synchronize(self, handler: LearnerHandler) -> None:
+        if not self.broadcast.settle_early_commits(handler):
+            reason = "it may have delivered a transaction that this leader has not committed yet"
+            self.learners.drop(handler, reason)
+            return
         committed = self.broadcast.committed
         # The learner may have delivered a commit that this server's disk has not written yet.
         end = self.history_end if is_new_epoch(committed) else committed
@@ -504,6 +508,7 @@ class Leader:
         """Count the newly durable proposals as the leader's own acks."""
         if self.phase is LeaderPhase.BROADCAST:
             self._acknowledge(self.state.sid, self.state.positions.logged)
+            self.broadcast.commit_early()
             self.broadcast.deliver()
 
     def _acknowledge(self, sid: int, zxid: int) -> None:

@@ -21,7 +21,13 @@ from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, Packet
 from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
-from zkd.zab.identities import NO_SHARED_ZXID, read_committed, read_identity, read_rolled_back
+from zkd.zab.identities import (
+    NO_SHARED_ZXID,
+    asks_for_early_commits,
+    read_committed,
+    read_identity,
+    read_rolled_back,
+)
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.synchronize import Decision, decide
 from zkd.zab.outputs import RolledBack, SendHistory, SendPackets, SendSnapshot, Stranger, Warned
@@ -90,6 +96,8 @@ class LearnerHandler:
         """The end of the learner's log, from its ACKEPOCH."""
         self._committed = 0
         """The learner's last committed zxid, if it has stated one."""
+        self.takes_early_commits = False
+        """Both servers allow a COMMIT before the learner's ack (`broadcast.py`)."""
 
         # Synchronization.
         self.sync: int | None = None
@@ -165,6 +173,8 @@ class LearnerHandler:
             self.identity = read_identity(stated)
             self._committed = read_committed(stated)
             self.rolled_back = self._state.progress is not None and read_rolled_back(stated)
+            allowed = self._state.settings.early_commits
+            self.takes_early_commits = allowed and asks_for_early_commits(stated)
             self.check_identity(sid, named=named)
 
     def check_identity(self, sid: int, *, named: bool) -> None:

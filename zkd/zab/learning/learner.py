@@ -247,7 +247,11 @@ class Learner:
         identity = b""
         if state.identity is not None:
             identity = statement(
-                state.identity, state.positions.committed, state.last_zxid, state.progress
+                state.identity,
+                state.positions.committed,
+                state.last_zxid,
+                state.progress,
+                early_commits=state.settings.early_commits and not self.observer,
             )
         version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
         info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()

@@ -70,6 +70,7 @@ def core_settings(config: Config) -> ZabSettings:
         behind_master=config.observer_master_port > 0 and is_observer(config),
         region=frozenset(config.regions.get(config.region_of(config.my_id or 0), ())),
         side_connections=True,
+        early_commits=config.quorum_early_commits,
         heartbeat_timeout_ms=config.heartbeat_timeout,
         observer_delay_ms=config.observer_election_delay,
         election=ElectionSettings(
