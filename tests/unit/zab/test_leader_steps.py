@@ -272,6 +272,13 @@ def test_a_voter_that_has_introduced_itself_as_empty_stays_empty():
     assert (leader.hear(2, ack_epoch(OLD + 3, 1)), leader.role.awaited()) == ([], {1})
 
 
+def test_the_role_ends_when_every_quorum_has_a_voter_that_is_ahead():
+    leader = Leading(Phase.EPOCH_ACK)
+    leader.introduce(2)
+    assert (leader.hear(1, ack_epoch(OLD + 4, 1)), leader.role.over) == (closed(1), None)
+    assert (leader.hear(2, ack_epoch(OLD + 4, 1)), leader.role.over) == (closed(2), Text("2"))
+
+
 def test_a_learner_that_is_ahead_is_truncated_once_the_epoch_has_its_quorum():
     leader = Leading(Phase.SYNCHRONIZATION)
     leader.introduce(2)

@@ -56,7 +56,7 @@ from zkd.zab.outputs import (
     SendProposals,
     Serving,
 )
-from zkd.zab.quorum import verifier_of
+from zkd.zab.quorum import verifier_of, voters_of
 from zkd.zab.reconfiguration import is_participant, stays_leader
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of, epoch_of, is_new_epoch, start_of, text
@@ -130,6 +130,8 @@ class Leader:
         self._next_check_ms = 0
         self._moved_on: int | None = None
         """A voter that has left for a later election round, and may send no further votes."""
+        self._ahead: set[int | None] = set()
+        """The learners with a more recent history. They never count toward this epoch's quorum."""
         self._last_invented_sid = 0
         self._adopted_id = False
         """This server lacked the ensemble's final ID when elected, and took it from a learner."""
@@ -400,6 +402,10 @@ class Leader:
                 if self.rolled_back or any(other.empty for other in self.handlers.values()):
                     voter = "a rolled-back" if self.rolled_back else "an empty"
                     self._end(f"server {handler.sid} is ahead, and {voter} server has voted")
+                    return
+                self._ahead.add(handler.sid)
+                if not self.is_quorum(set(voters_of(self.state.verifiers) - self._ahead)):
+                    self._end(f"server {handler.sid} is ahead, and no quorum can follow")
                     return
                 raise PeerFault(
                     f"follower is ahead of the leader: epoch {current}, {text(zxid)} against"
