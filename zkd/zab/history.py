@@ -3,10 +3,10 @@
     acked <= logged <= received        delivered = min(committed, logged)
 
 Each position is a zxid. The log up to `received` was handed to the disk, up to `logged` it is
-durable, up to `committed` it is never undone, and up to `delivered` clients may see it. `committed`
-may be ahead of `logged`. Either a quorum does not need this disk, or the commit is an early one,
-which holds only once this disk has the transaction. Truncation lowers `received` and `logged`, but
-never below `committed`. Only a snapshot resets all four.
+durable, up to `committed` it is never truncated, and up to `delivered` clients may see it.
+`committed` may be ahead of `logged`. Either a quorum does not need this disk, or the commit is an
+early one, which holds only once this disk has the transaction. Truncation lowers `received` and
+`logged`, but never below `committed`. Only a snapshot resets all four.
 """
 
 from __future__ import annotations

@@ -172,8 +172,8 @@ def test_a_follower_whose_acks_were_lost_keeps_what_it_may_have_delivered(logged
 
 @pytest.mark.parametrize(
     ("last_zxid", "facts"),
-    [(0, {}), (-1, {}), (NEW + 1, {"rolled_back": True})],
-    ids=["wiped", "without a log", "rolled back"],
+    [(0, {}), (-1, {}), (OLD + 2, {}), (NEW + 1, {"rolled_back": True})],
+    ids=["wiped", "without a log", "an earlier epoch", "rolled back"],
 )
 def test_a_follower_that_has_lost_data_waits_until_its_early_commits_hold(last_zxid, facts):
     leader = Leading()

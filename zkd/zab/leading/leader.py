@@ -431,20 +431,19 @@ class Leader:
         return self.state.positions.delivered if serves else self.history_end
 
     def _synchronize(self, handler: LearnerHandler) -> None:
-        if not self.broadcast.settle_early_commits(handler):
-            reason = "it may have delivered a transaction that this leader has not committed yet"
-            self.learners.drop(handler, reason)
-            return
-        committed = self.broadcast.committed
-        # The learner may have delivered a commit that this server's disk has not written yet.
-        end = self.history_end if is_new_epoch(committed) else committed
-        processed = committed if self.phase is LeaderPhase.BROADCAST else end
+        broadcast = self.broadcast
         try:
-            if handler.sid is not None and self._disputes.is_open(handler.sid, committed):
+            if handler.sid is not None and self._disputes.is_open(handler.sid, broadcast.committed):
                 raise PeerFault(
                     "its tree differs, and no quorum has confirmed which tree is correct"
                 )
-            decision = handler.choose_sync(self.broadcast.history(), end, processed)
+            if not broadcast.settle_early_commits(handler):
+                raise PeerFault("it may have delivered what this leader has not committed yet")
+            committed = broadcast.committed
+            # The learner may have delivered a commit that this server's disk has not written yet.
+            end = self.history_end if is_new_epoch(committed) else committed
+            processed = committed if self.phase is LeaderPhase.BROADCAST else end
+            decision = handler.choose_sync(broadcast.history(), end, processed)
             handler.check_identity(handler.sid or 0, named=True)
             if handler.observer:
                 self.learners.check_throttle(decision.transfer)
