@@ -81,8 +81,8 @@ SNAPSHOT_SENDERS: Final = Bound(8, 1024 * MIB)
 NOTICES: Final = Bound(1, 4 * MIB)
 """The messages that no client waits for, from one process to another. Further ones are dropped."""
 FREED_HEAP: Final = Bound(16, 128 * MIB)
-"""The freed memory that a process keeps for the next values while large writes flow. It is returned
-to the system."""
+"""The freed memory that the peer, storage, and all front-ends together each keep for the next
+values while large writes flow. It is returned to the system."""
 
 # -- clients -----------------------------------------------------------------------------------
 

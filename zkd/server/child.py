@@ -192,6 +192,8 @@ class Child:
         """Return the heap's free pages if that is due. While large writes flow, keep FREED_HEAP for
         the next values, because the kernel would have to clear each page again."""
         kept = FREED_HEAP.of(self.config.memory_budget)
+        if self.name.startswith("frontend"):
+            kept //= self.config.frontends
         is_due = now - self._last_trim >= self.trim_interval_s
         bus = None if self.name == "admin" else self._bus  # that process has its own rules
         if bus is not None and bus.inbox.take_long_bytes() >= FLOW_BYTES:

@@ -78,7 +78,7 @@ from zkd.config import load
 from zkd.server.child import FLOW_BYTES, FLOW_S, TRIM_INTERVAL_S, Board, Child
 
 folder, (control, supervisor) = Path(sys.argv[1]), socket.socketpair()
-child = Child("peer", 1, load(folder / "zoo.cfg"), control, folder, Board(1))
+child = Child(sys.argv[2], 1, load(folder / "zoo.cfg"), control, folder, Board(1))
 inbox, now = child.join_bus().inbox, 1000.0
 child.alive(now)
 before = anonymous_mb()
@@ -108,8 +108,8 @@ print_faults()
 """
 
 
-def printed_by(program: str, argument: object) -> list[int]:
-    command = [sys.executable, "-c", MEASURED + program, str(argument)]
+def printed_by(program: str, *arguments: object) -> list[int]:
+    command = [sys.executable, "-c", MEASURED + program, *map(str, arguments)]
     return list(map(int, subprocess.check_output(command).split()))
 
 
@@ -143,5 +143,11 @@ def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:
 
 def test_freed_memory_is_kept_while_large_writes_flow_within_its_bound(tmp_path) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2181\nmemory.budget=512MB\n")
-    during_flow, after_flow, beyond_bound = printed_by(FLOW, tmp_path)
+    during_flow, after_flow, beyond_bound = printed_by(FLOW, tmp_path, "peer")
     assert max(after_flow, beyond_bound) < 4 < 20 < during_flow
+
+
+def test_the_frontends_divide_the_bound_on_freed_memory(tmp_path) -> None:
+    keys = "clientPort=2181\nmemory.budget=512MB\nfrontends=2\n"
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n{keys}")
+    assert max(printed_by(FLOW, tmp_path, "frontend 1")) < 4
