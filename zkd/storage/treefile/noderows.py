@@ -1,7 +1,7 @@
 """Writes a batch of changed znodes to the tree file with as few statements as possible.
 
 The tree's total size needs the length of each row's old data. The statement that overwrites a row
-passes that length to an SQL function of `NodeRows`, so the row is looked up only once.
+passes that length to an SQL function, so the row is looked up only once.
 """
 
 from __future__ import annotations
@@ -60,6 +60,22 @@ SET_STAT: Final = "UPDATE node SET stat = ?, stat_sum = ? WHERE parent = ? AND n
 Values = list[tuple[Any, ...]]
 
 
+class _TotalChanges:
+    """What overwritten rows add to the znode count and the total size. The connection refers to
+    this object. A reference back would be a cycle that the garbage collector cannot free."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.size = 0
+
+    def add(self, *arguments: Any) -> Any:
+        """The SQL function `add_totals`. It returns its last argument."""
+        count, size, result = arguments
+        self.count += count
+        self.size += size
+        return result
+
+
 class NodeRows:
     """Writes changed znodes to the tree file, tracking the tree's znode count and total size."""
 
@@ -69,14 +85,8 @@ class NodeRows:
         self._siblings = SiblingRun()
         self.count = 0
         self.size = 0
-        db.create_scalar_function("add_totals", self._add_totals, 3)
-
-    def _add_totals(self, *arguments: Any) -> Any:
-        """The SQL function that changes the totals. It returns its last argument."""
-        count, size, result = arguments
-        self.count += count
-        self.size += size
-        return result
+        self._changes = _TotalChanges()
+        db.create_scalar_function("add_totals", self._changes.add, 3)
 
     def write(self, chunk: list[Effect], since: int) -> None:
         """Write effects, at most one for each znode. `since` is the tree file's previous zxid."""
@@ -179,10 +189,14 @@ class NodeRows:
                 parent, name = path[:slash], path[slash + 1 :]
                 size = 0 if data is None else len(data)
                 data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name, size))
+        changes = self._changes
+        changes.count = changes.size = 0
         if puts:
             self.db.executemany(PUT, puts)
         if data_sets:
             self.db.executemany(SET_DATA, data_sets)
+        self.count += changes.count
+        self.size += changes.size
 
 
 def _values_bytes(chunk: list[Effect]) -> int:
