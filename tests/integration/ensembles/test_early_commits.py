@@ -21,7 +21,7 @@ NO_REPLY_S = 1.0
 @pytest.mark.parametrize("is_on", [True, False])
 def test_a_write_is_answered_although_the_leader_never_reads_the_ack(is_on):
     settings = {"heartbeat.timeout": 0, "syncLimit": 100, "maxSessionTimeout": 600_000}
-    settings |= {} if is_on else {"quorum.earlyCommits": False}
+    settings |= {} if is_on else {"quorum.commits.early": False}
     with Ensemble(3, **settings) as ensemble, contextlib.ExitStack() as stack:
         leader = ensemble.servers[ensemble.leader()]
         follower, other = (one for one in ensemble.servers.values() if one is not leader)

@@ -143,7 +143,7 @@ class OwnSettings:
         "50 ms for each other.",
     )
     quorum_early_commits: bool = own(
-        "quorum.earlyCommits",
+        "quorum.commits.early",
         kinds.BOOL,
         True,
         "Let a follower answer a write after one round trip to the leader instead of two, if the "
