@@ -311,7 +311,7 @@ class QuorumPeer:
         self._suspicion.tick(role)
         self._watch_disk()
         if isinstance(role, Leader) and role.retires and now_ms >= self._retires_at_ms:
-            role.retire(election.round + 1, election.electorate.heirs())
+            role.retire(election.round + 1, self._heirs(role))
         self._elect(election.tick(now_ms, delivered))
 
     def _watch_disk(self) -> None:
@@ -324,7 +324,7 @@ class QuorumPeer:
         if not self.disk.stalled or role is None or role.over is not None:
             return
         if isinstance(role, Leader):
-            role.step_back(DISK_STALLED, self.election.round + 1, self.election.electorate.heirs())
+            role.step_back(DISK_STALLED, self.election.round + 1, self._heirs(role))
         else:
             role.leave(DISK_STALLED)
 
@@ -351,10 +351,13 @@ class QuorumPeer:
         if not self.serving or role is None:
             self.state.out.append(HandOverRefused("this server is not part of a serving ensemble"))
         elif isinstance(role, Leader):
-            heirs = self.election.electorate.heirs()
+            heirs = self._heirs(role)
             role.hand_over(event.to, self.election.round + 1, stays=event.stays, heirs=heirs)
         else:
             role.serving().ask_for_handover(event.to)
+
+    def _heirs(self, leader: Leader) -> frozenset[int]:
+        return self.election.electorate.heirs(leader.learners.acks)
 
     # ---- notifications
 

@@ -634,7 +634,8 @@ class Life:
 
             if group.run(PROGRESS_MS, done):
                 return True
-        return False
+        wait_ms = self._until_retirement_ms()  # a late restart may have followed `_settles`
+        return wait_ms > 0 and group.run(wait_ms, done)
 
     def _standing(self) -> str:
         return ", ".join(

@@ -219,7 +219,12 @@ def test_heirs_can_lead_by_their_own_lists():
         ({2: says(weighted(OWN, 2))}, "13"),
         ({2: says(FAR)}, "13"),
     ]:
-        assert electorate(reports).heirs() == sids(heirs)
+        assert electorate(reports).heirs(range(9)) == sids(heirs)
+
+
+def test_a_preferred_heir_that_does_not_follow_leaves_the_others():
+    assert electorate({2: says(members("245"))}).heirs(sids("123")) == sids("2")
+    assert electorate({2: says(members("245"))}).heirs(sids("13")) == sids("13")
 
 
 def test_any_list_gives_the_address_of_an_unlisted_server():

@@ -233,14 +233,14 @@ class Electorate:
         lists = (*self._reported.of(leader)[:1], *self._reported.next_of([leader]))
         return self.sid in voters_of(lists)
 
-    def heirs(self) -> frozenset[int]:
-        """The servers to which this leader may hand over: those that may lead by both this server's
-        member list and their own. Servers that every reported list names as voters are
+    def heirs(self, followers: Iterable[int]) -> frozenset[int]:
+        """The `followers` to which this leader may hand over: those that may lead by both this
+        server's member list and their own. Followers that every reported list names as voters are
         preferred."""
         files = {
             sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
         }
-        own = _electable([self.verifier])
+        own = set(followers) & _electable([self.verifier])
         able = frozenset(sid for sid in own if sid not in files or sid in _electable(files[sid]))
         return able.intersection(*(verifier.voters for (verifier,) in files.values())) or able
 
