@@ -204,7 +204,7 @@ def _values_bytes(chunk: list[Effect]) -> int:
     size = 0
     for entry in chunk:
         for value in entry:
-            if isinstance(value, (bytes, str, memoryview)):
+            if value is not None and not isinstance(value, int):  # a test for views is slow
                 size += len(value)
     return size
 
