@@ -48,7 +48,7 @@ class Spent:
 
 
 def cost_us(spent: Sequence[Spent], kind: str | None = None) -> float:
-    """The CPU time of all members for one operation, in all processes or in those of one kind."""
+    """The CPU time of all members for one operation, in all processes or in one kind of process."""
     used_s = sum(one.cpu_s[kind] if kind else one.cpu_s.total() for one in spent)
     return used_s * 1e6 / max(sum(one.ops for one in spent), 1)
 
