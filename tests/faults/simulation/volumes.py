@@ -106,10 +106,12 @@ class Volumes:
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
 
     def rollback_has_cost_the_quorum(self) -> bool:
-        """Whether most voters have put their data aside because of an old volume."""
-        voters = self.group.checks.voters
-        aside = self.group.guarantees.servers_with_data_aside()
-        return self.rolled_back and 2 * len(aside.intersection(voters)) > len(voters)
+        """Whether most voters have put their data aside because of an old volume, or have learned
+        too late that theirs is old."""
+        group, voters = self.group, self.group.checks.voters
+        unfit = group.guarantees.servers_with_data_aside()
+        unfit |= {sid for sid, node in group.nodes.items() if node.disk.progress.rolled_back}
+        return self.rolled_back and 2 * len(unfit.intersection(voters)) > len(voters)
 
     def empty_observers_that_are_ahead(self) -> None:
         """After an old volume a leader may use an epoch again. An observer that has more of that
