@@ -345,7 +345,7 @@ def version(shell: Surroundings, a: Arguments) -> None:
 
 @command("sync", "path", arguments=1)
 def sync(shell: Surroundings, a: Arguments) -> None:
-    """Wait until this server has applied everything that the leader has committed."""
+    """Wait until this server has applied every write that any server has acknowledged."""
     shell.client.sync(check_path(a.words[0]))
     shell.out("Sync is OK")
 
