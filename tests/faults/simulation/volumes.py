@@ -106,11 +106,11 @@ class Volumes:
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
 
     def rollback_has_cost_the_quorum(self) -> bool:
-        """Whether most voters have put their data aside because of an old volume, or have learned
-        too late that theirs is old."""
+        """Whether an old volume that was noticed too late has left most voters without a vote."""
         group, voters = self.group, self.group.checks.voters
+        states = [node.peer.state for node in group.nodes.values() if node.peer is not None]
         unfit = group.guarantees.servers_with_data_aside()
-        unfit |= {sid for sid, node in group.nodes.items() if node.disk.progress.rolled_back}
+        unfit |= {state.sid for state in states if state.rolled_back or not state.trusted}
         return self.rolled_back and 2 * len(unfit.intersection(voters)) > len(voters)
 
     def empty_observers_that_are_ahead(self) -> None:
