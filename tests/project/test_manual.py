@@ -22,8 +22,8 @@ HEADLINE_CASES = {
     "Multis, 64 clients": "multi 64x1",
     "Writes, 1 client": "set 1x1",
     "Writes of 10 kB, 64 clients": "set 64x1, 10 kB",
-    "Znodes deleted, 1,000 per multi": "delete by multis, 100,000 znodes",
-    "Writes all over a million znodes (zkd's worst case)": "set 64x1, 1,000,000 znodes",
+    "Znodes deleted, 1,000 per multi (zkd's worst case)": "delete by multis, 100,000 znodes",
+    "Writes all over a million znodes": "set 64x1, 1,000,000 znodes",
 }
 
 
@@ -39,7 +39,8 @@ def table(text):
 
 
 def test_the_readme_has_the_figures_of_the_performance_page():
-    measured = table(section("docs/performance.md", "Three servers"))
+    results = section("docs/performance.md", "Members without distance")
+    measured = table(results[results.index("| Case | Ratio") :])
     shown = table(section("README.md", "Beside Apache ZooKeeper"))
     ratio, rate = 0, 3
     assert shown == {
