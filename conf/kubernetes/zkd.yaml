@@ -120,7 +120,7 @@ spec:
       initContainers:
         - name: volume
           command: [python3, -u, /scripts/volume.py]
-          image: "localhost/zkd:1.2.0"
+          image: "localhost/zkd:1.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -168,7 +168,7 @@ spec:
             - '[ -e /scripts/start.py ] && exec python3 -u /scripts/start.py "$@"; exec "$@"'
             - sh
           args: [zkd, container, run, --id-from-hostname]
-          image: "localhost/zkd:1.2.0"
+          image: "localhost/zkd:1.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
