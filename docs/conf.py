@@ -22,7 +22,7 @@ GROUPS = {
         "README getting-started how-it-works faq limitations "
         "install kubernetes migration compatibility performance"
     ),
-    "Operate": "ensembles regions operations monitoring console limits tenants",
+    "Operate": "ensembles members guarantees regions operations monitoring console limits tenants",
     "Secure": "secure-ensemble security tls sasl ../SECURITY",
     "Protect data": "reliability backup restore history repair",
     "Troubleshoot": "runbooks/README diagnosis sql traces",

@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 TERMS = {
     "backup": "backup",
     "disaster recovery": "restore",
-    "add a member": "ensembles",
+    "add a member": "members",
     "certificate rotation": "tls",
     "too many connections": "limits",
     "session expired": "runbooks/session-expiry",
@@ -23,7 +23,7 @@ TERMS = {
     "grafana dashboard": "monitoring",
     "jute.maxbuffer": "limits",
     "audit log": "security",
-    "split brain": "ensembles",
+    "split brain": "guarantees",
     "already in use": "runbooks/does-not-start",
     "no space left": "runbooks/disk-full",
     "high memory usage": "runbooks/out-of-memory",
@@ -39,7 +39,7 @@ TERMS = {
     "rolling upgrade": "operations",
     "failed node": "runbooks/machine-replaced",
     "migrating from zookeeper": "migration",
-    "changing IP": "ensembles",
+    "changing IP": "members",
 }
 
 

@@ -1,4 +1,4 @@
-"""Changing the servers of an ensemble by files and restarts, in the order of docs/ensembles.md."""
+"""Changing the servers of an ensemble by files and restarts, in the order of docs/members.md."""
 
 from __future__ import annotations
 

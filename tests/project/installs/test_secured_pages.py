@@ -80,7 +80,7 @@ def on_zk1(
 
 
 def prepare(hosts: Hosts, name: str) -> None:
-    """What ensembles.md asks for on a new machine of a secured ensemble."""
+    """What members.md asks for on a new machine of a secured ensemble."""
     shell(hosts[name], ERASE)
     copy = f"zkd ensemble create main {name}; scp -qr main/{name} {name}:"
     shell(hosts["desk"], f"{copy}; ssh {name} zkd ensemble install {name} --start no")
@@ -140,21 +140,23 @@ def test_lost_machines_are_replaced(hosts: Hosts) -> None:
 def test_ensembles_are_changed_by_their_files(hosts: Hosts) -> None:
     anew(hosts)
     on_zk1(hosts, "regions.md", page("regions.md", "Multiple data centers"))
-    sections = ["Show the members", "Replace a member", "Change members without reconfig"]
+    on_zk1(hosts, "ensembles.md", page("ensembles.md", "Show the members", changed=SECURED))
+    sections = ["Replace a member", "Change members without reconfig"]
     states = {
         "Replace a member": lambda: prepare(hosts, "zk3"),
         "Change members without reconfig": lambda: prepare(hosts, "zk4"),
     }
-    on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED), states)
+    on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED), states)
 
 
 def test_ensembles_are_changed_while_they_run(hosts: Hosts) -> None:
     anew(hosts)
     prepare(hosts, "zk4")
-    # Without "Dynamic reconfiguration": a secured ensemble has reconfigEnabled and a superuser.
-    sections = ["Rolling restart", "Move the leader", "Add a member", "Remove a member"]
-    sections += ["Replace a member at a new address"]
+    sections = ["Rolling restart", "Move the leader"]
     on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED))
+    # Without "Dynamic reconfiguration": a secured ensemble has reconfigEnabled and a superuser.
+    sections = ["Add a member", "Remove a member", "Replace a member at a new address"]
+    on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED))
 
 
 def test_backup_and_restore(hosts: Hosts) -> None:

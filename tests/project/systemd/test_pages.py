@@ -77,9 +77,9 @@ def test_operations(booted: Machine) -> None:
     follow("operations.md", booted, environment, states)
 
 
-# ---- docs/ensembles.md: on an ensemble of three and a new machine
+# ---- docs/ensembles.md and members.md: on an ensemble of three and a new machine
 
-PAGE = "ensembles.md"
+PAGE = "members.md"
 BY_FILES = "Change members without reconfig"
 PREPARING = "Prepare a new machine"
 GROWING = "From one server to three, and back"
@@ -105,6 +105,8 @@ def test_ensembles(by_files: bool, booted: Machine) -> None:
     ]
     assert chosen
     environment = build(booted) | {"ZKD_PASSWORD": "secret"}
+    if not by_files:
+        follow("ensembles.md", booted, environment)
     follow_steps(PAGE, chosen, booted, environment, {} if by_files else STATES)
 
 

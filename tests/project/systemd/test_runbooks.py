@@ -175,7 +175,7 @@ SECTIONS = {
     },
 }
 """What happens before a section, where a page has ways for several states: see `pages.follow`."""
-PROCEDURES = {"machine-replaced": ("ensembles.md", "Replace a member")}
+PROCEDURES = {"machine-replaced": ("members.md", "Replace a member")}
 """The page and section that a runbook links to instead of repeating its commands."""
 
 
