@@ -17,13 +17,9 @@ from tests.project.systemd.pages import steps
 # ---- Tables that repeat other sources
 
 HEADLINE_CASES = {
-    "Reads, 64 clients": "get 64x1",
-    "Writes, 64 clients": "set 64x1",
-    "Multis, 64 clients": "multi 64x1",
-    "Writes, 1 client": "set 1x1",
-    "Writes of 10 kB, 64 clients": "set 64x1, 10 kB",
-    "Znodes deleted, 1,000 per multi (zkd's worst case)": "delete by multis, 100,000 znodes",
-    "Writes all over a million znodes": "set 64x1, 1,000,000 znodes",
+    "best of 16": "get 64x1",
+    "Small writes": "set 64x1",
+    "worst of 16": "delete by multis, 100,000 znodes",
 }
 
 
@@ -38,16 +34,21 @@ def table(text):
     return {first: others for first, *others in rows[1:]}
 
 
-def test_the_readme_has_the_figures_of_the_performance_page():
+def test_the_readme_has_the_figures_of_the_pages_that_it_links_to():
     results = section("docs/performance.md", "Members without distance")
     measured = table(results[results.index("| Case | Ratio") :])
+    ratios = {case: float(row[0]) for case, row in measured.items()}
+    assert HEADLINE_CASES["best of 16"] == max(ratios, key=ratios.get)
+    assert HEADLINE_CASES["worst of 16"] == min(ratios, key=ratios.get)
     shown = table(section("README.md", "Beside Apache ZooKeeper"))
-    ratio, rate = 0, 3
-    assert shown == {
-        name: [measured[case][rate], measured[case][ratio]] for name, case in HEADLINE_CASES.items()
-    }
-    (worst,) = (row[1] for name, row in shown.items() if "worst case" in name)
-    assert float(worst) == min(float(row[ratio]) for row in measured.values())
+    for words, case in HEADLINE_CASES.items():
+        ours, theirs = shown.pop(next(name for name in shown if words in name))
+        assert ours == measured[case][3]
+        assert round(int(ours.replace(",", "")) / int(theirs.replace(",", "")), 2) == ratios[case]
+    for name, figures in shown.items():
+        page, anchor = re.search(r"\]\((.+)#(.+)\)", name).groups()
+        row = r"(?: s)? \| ".join(re.escape(figure.split()[0]) for figure in figures)
+        assert re.search(row, section(page, f"(?i:{anchor.replace('-', ' ')})")), name
 
 
 # ---- Each link leads to a file and a heading; `make docs` checks that too, but slowly

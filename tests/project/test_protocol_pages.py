@@ -190,12 +190,6 @@ def test_the_sections_of_the_sequences_are_there() -> None:
 # -- what the pages refer to ---------------------------------------------------------------------
 
 
-def test_the_readme_lists_every_page_for_users() -> None:
-    linked = set(re.findall(r"\]\(([^)#\s]+)", (ROOT / "README.md").read_text()))
-    pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").glob("*.md")}
-    assert pages - linked == set()
-
-
 def test_the_index_lists_every_page_for_users() -> None:
     docs = ROOT / "docs"
     linked = re.findall(r"(?m)^- \[.+?\]\((.+?)\)", (docs / "README.md").read_text())

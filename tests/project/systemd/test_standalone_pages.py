@@ -38,6 +38,16 @@ def test_page(name: str, tmp_path: Path) -> None:
     follow_here(f"{name}.md", tmp_path, BEFORE[name])
 
 
+def test_the_readme(tmp_path: Path) -> None:
+    """The server has the options of `make run`, and `zkd` is already on the PATH."""
+    before = """
+    mkdir -p .venv/bin && touch .venv/bin/activate
+    zkd serve --set clientPort=2181 --set clientPortAddress=127.0.0.1 --set dataDir=zkd-data &>log &
+    zkd status -s localhost --wait 60
+    """
+    follow_here("README.md", tmp_path, before, chosen=steps(ROOT / "README.md"))
+
+
 @pytest.mark.suite("operation")
 def test_change_stream(tmp_path: Path) -> None:
     """The first stream of a server begins a moment after the server serves, and reports what came
