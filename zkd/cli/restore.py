@@ -192,8 +192,8 @@ def restore(**values: Any) -> None:
 
     Otherwise the server must be stopped. If it already has data, specify --replace or --keep-log.
     Nothing is deleted: the old files are moved to a replaced-* directory in dataDir, and `zkd
-    restore --undo CONFIG` puts them back. Unless the log is kept, all sessions are closed and new
-    transactions get higher zxids than any known zxid.
+    restore --undo -s CONFIG` puts them back. Unless the log is kept, all sessions are closed and
+    new transactions get higher zxids than any known zxid.
 
     --plan fails as the restore would if the source is unsuitable. It warns if the server's present
     state would cause a refusal (`refusal` in JSON), if sessions expire (`sessions_expire`), and if

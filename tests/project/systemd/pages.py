@@ -70,7 +70,7 @@ _HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 _READS = re.compile(
     r"""(\{\ )?(
         zkd\ (status|top|timeline|locks|sessions|tenants|requests|history|du|sql|doctor\ digest)\b
-      | zkd\ ensemble\ (status|zk\d) | zkd\ shell\ (-+\w+\ \S+\ )*(get|ls)\b
+      | zkd\ ensemble\ (status|-s) | zkd\ shell\ (-+\w+\ \S+\ )*(get|ls)\b
       | (grep|jq|journalctl)\b
       | (echo\ \w+\ \|\ )?curl\ (?!.*(-d|--data|-X))
     )""",

@@ -75,7 +75,7 @@ $ ssh zk{n} systemctl start zkd
 $ zkd status -s zk1:2181,zk2:2181,zk3:2181 --wait 60 > /dev/null
 $ zkd shell -s 127.0.0.1{n}:2181 create /after-{n}
 Created /after-{n}
-$ zkd ensemble zk1,zk2,zk3
+$ zkd ensemble -s zk1,zk2,zk3
 ...
 3 of 3 voters are serving: can tolerate 1 failure
 ```

@@ -115,7 +115,7 @@ def test_from_one_server_to_three_and_back(booted: Machine) -> None:
     section = [one for one in steps(ROOT / "docs" / PAGE) if one.section == GROWING]
     back = next(at for at, one in enumerate(section) if one.command.startswith("apply()"))
     as_three = [
-        Step(0, "zkd ensemble zk1", ["...3 of 3 voters are serving..."]),
+        Step(0, "zkd ensemble -s zk1", ["...3 of 3 voters are serving..."]),
         Step(0, "zkd shell -s zk3 get /app", ["precious"]),
         Step(0, "cmp /var/lib/zkd/session.key /srv/zk3/session.key"),
         Step(0, "zkd shell -s zk3 set /app changed"),

@@ -33,8 +33,8 @@ class _StatusByDefault(options.Group):
 def ensemble() -> None:
     """Create, inspect, restart or change an ensemble.
 
-    The default COMMAND is `status`: `zkd ensemble HOST:PORT` is the same as `zkd ensemble status
-    HOST:PORT`.
+    The default COMMAND is `status`: `zkd ensemble -s HOST:PORT` is the same as `zkd ensemble status
+    -s HOST:PORT`.
     """
 
 
