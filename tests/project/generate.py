@@ -8,21 +8,26 @@ other markers, and each part ends at `<!-- end -->`. Each page in `_PAGES` has o
 from __future__ import annotations
 
 import re
+import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import click
 
+from zkd.base.jute.protocol import Err
 from zkd.cli import options, shell_session
 from zkd.cli.commands import zkd
 from zkd.cli.serve import USAGE as SERVE_USAGE
 from zkd.config import document
+from zkd.ops.client.session import ZkError
 from zkd.ops.sql.execution import all_views
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.telemetry.metrics.table import TABLE, MetricType
 from zkd.telemetry.status.four_letter_words import WORDS
 
 DOCS = Path(__file__).parents[2] / "docs"
+CODES: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_name("codes.toml").read_text())
+"""The meanings of the codes of `errors` and of `problems`."""
 _END = "<!-- end -->"
 _MARKED = re.compile(rf"(<!-- ((?!end )[a-z -]+) -->\n).*?(?={_END})", re.DOTALL)
 _WIDE = 10_000
@@ -86,6 +91,17 @@ def _shell_commands(_: Mapping[str, click.Context]) -> str:
     return "\n".join(rows) + "\n"
 
 
+def _codes(kind: str) -> str:
+    rows = (f"| `{code}` | {meaning} |" for code, meaning in sorted(CODES[kind].items()))
+    return "\n".join(("| Code | Meaning |", "|---|---|", *rows)) + "\n"
+
+
+def _refusals(_: Mapping[str, click.Context]) -> str:
+    """The codes that stand for the errors of the client protocol, each with its number."""
+    numbers = (number for name, number in vars(Err).items() if name.isupper() and number)
+    return ", ".join(f"`{ZkError(number, None).name}` ({number})" for number in numbers) + ".\n"
+
+
 def _common(connects: float | None) -> dict[str, str]:
     """The options of `options.server`, but for --timeout, whose default depends on the command."""
     command = click.command("any")(options.server(connects)(lambda target: None))
@@ -147,6 +163,9 @@ _CONNECTION = {key: text for key, text in _common(1).items() if key not in _SERV
 _TABLES: Mapping[str, Callable[[Mapping[str, click.Context]], str]] = {
     "commands": _table,
     "shell commands": _shell_commands,
+    "error codes": lambda _: _codes("errors"),
+    "problem codes": lambda _: _codes("problems"),
+    "refusals": _refusals,
     "server options": lambda _: _option_table(_SERVER) + "\n",
     "connection options": lambda _: _option_table(_CONNECTION) + "\n",
 }

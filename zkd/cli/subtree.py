@@ -61,7 +61,7 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
     read. Containers and TTL znodes are exported as persistent znodes, because servers do not reveal
     these types to clients. An export of / omits /zookeeper, including the quotas, and ClickHouse
     Keeper's /keeper. In the last line, `counters` has the next sequence number of each znode whose
-    persistent children do not account for it. An import by zkd 1.0.0 or earlier ignores it.
+    persistent children do not account for it.
 
     If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores

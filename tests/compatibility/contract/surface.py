@@ -35,6 +35,7 @@ LOGGED = {"debug", "info", "warning", "error", "critical", "refuse"}
 """Methods whose first argument is the name of a log event."""
 EVENT = re.compile(r"[a-z][a-z0-9_]*(\.[a-z0-9_]+)+")
 CODE = re.compile(r"[a-z]+(_[a-z]+)*")
+_WITH_CODES = (ast.keyword, ast.Call, ast.Assign, ast.FunctionDef, ast.ClassDef)
 FIELD = re.compile(r"[A-Za-z_][\w.-]*")
 WORDS = ("conf", "envi", "mntr", "srvr")
 DOTTED = re.compile(r"(?<![\w/.-])zkd(?:\.[A-Za-z_]\w*)+")
@@ -119,9 +120,19 @@ def texts() -> set[str]:
     return _names(_constant)
 
 
+@cache
 def codes() -> list[str]:
-    """The codes of errors, findings and reasons."""
-    return sorted(_names(_coded, CODE))
+    """The codes of errors, findings, problems and reasons."""
+    nodes = [node for node in _nodes() if isinstance(node, _WITH_CODES)]
+    places: dict[str, set[int]] = {}
+    for node in nodes:
+        if isinstance(node, ast.FunctionDef | ast.ClassDef) and "code" in _parameters(node):
+            places.setdefault(node.name, set()).add(_parameters(node).index("code"))
+    places.pop("__init__", None)  # a constructor is called by the name of its class
+    given = (value for node in nodes for value in _coded(node, places))
+    return sorted(
+        {text for value in given for text in _alternatives(value) if CODE.fullmatch(text)}
+    )
 
 
 def possible_codes() -> set[str]:
@@ -129,17 +140,46 @@ def possible_codes() -> set[str]:
     return _names(_constant, CODE)
 
 
-def _coded(node: ast.AST) -> object:
+def _parameters(node: ast.FunctionDef | ast.ClassDef) -> list[str]:
+    """The positional parameters of a function, a constructor or a data class."""
+    if isinstance(node, ast.FunctionDef):
+        return [one.arg for one in node.args.args if one.arg != "self"]
+    for part in node.body:
+        if isinstance(part, ast.FunctionDef) and part.name == "__init__":
+            return _parameters(part)
+    return [ast.unparse(part.target) for part in node.body if isinstance(part, ast.AnnAssign)]
+
+
+def _coded(node: ast.AST, places: Mapping[str, set[int]]) -> Iterator[ast.expr | None]:
+    """The expressions that a node uses as a code. `places` says where a callable takes one."""
     if isinstance(node, ast.keyword) and node.arg == "code":
-        return _constant(node.value)
-    if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "code":
-        return _constant(node.value)
-    if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.args:
-        if node.func.id in ("Reason", "ApiError", "Denied"):
-            return _constant(node.args[0])
-        if node.func.id.endswith("Finding"):
-            return _constant(node.args[-1])
-    return None
+        yield node.value
+    elif isinstance(node, ast.Call):
+        name = getattr(node.func, "id", getattr(node.func, "attr", ""))
+        yield from (node.args[place] for place in places.get(name, ()) if place < len(node.args))
+    elif isinstance(node, ast.Assign):
+        targets, values = (getattr(one, "elts", [one]) for one in (node.targets[0], node.value))
+        for left, right in zip(targets, values, strict=False):
+            if isinstance(left, ast.Name) and (left.id == "code" or left.id.endswith("_CODES")):
+                yield right
+    elif isinstance(node, ast.FunctionDef):
+        defaults = [
+            *zip(reversed(node.args.args), reversed(node.args.defaults), strict=False),
+            *zip(node.args.kwonlyargs, node.args.kw_defaults, strict=True),
+        ]
+        yield from (default for parameter, default in defaults if parameter.arg == "code")
+        if node.name.endswith("_code"):
+            yield from (part.value for part in ast.walk(node) if isinstance(part, ast.Return))
+
+
+def _alternatives(value: ast.expr | None) -> Iterator[str]:
+    """The constant texts among which an expression chooses."""
+    if isinstance(value, ast.Constant) and isinstance(value.value, str):
+        yield value.value
+    elif isinstance(value, ast.IfExp):
+        yield from (*_alternatives(value.body), *_alternatives(value.orelse))
+    elif isinstance(value, ast.BoolOp | ast.Dict):
+        yield from (text for part in value.values for text in _alternatives(part))
 
 
 def _constant(node: ast.AST) -> object:
@@ -159,12 +199,16 @@ def _names(pick: Callable[[ast.AST], object], form: re.Pattern[str] = EVENT) -> 
 
 @cache
 def _picked(pick: Callable[[ast.AST], object]) -> set[str]:
+    return {name for name in map(pick, _nodes()) if isinstance(name, str)}
+
+
+def _nodes() -> Iterator[ast.AST]:
+    """All nodes of the sources. They are parsed anew, because their trees take much memory."""
     import zkd
 
     package = Path(zkd.__path__[0])
     paths = [*package.rglob("*.py"), *package.parent.glob("plugins/**/*.py")]
-    nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text())))
-    return {name for name in map(pick, nodes) if isinstance(name, str)}
+    return (node for path in paths for node in ast.walk(ast.parse(path.read_text())))
 
 
 # ---- metrics

@@ -17,7 +17,9 @@ import pytest
 from tests.compatibility.contract import surface
 from tests.compatibility.contract.record import RELEASES, ROOT, record_file
 from tests.compatibility.contract.surface import Surface
+from tests.project.generate import CODES, DOCS
 from zkd.base import installation
+from zkd.telemetry.status.problems import EVENT_LIMITS, RATE_LIMITS
 
 MENDED: dict[str, str] = {
     "reply.large": "a multiRead with a large result gets an error, and its client stays",
@@ -94,6 +96,18 @@ def test_codes_of_errors(promised: Surface) -> None:
 @pytest.mark.system
 def test_the_next_record_will_have_the_codes() -> None:
     assert {"log_corrupt", "unknown_key", "no_leader", "bad_version"} <= set(surface.codes())
+
+
+def test_the_manual_explains_every_code() -> None:
+    """To fix: edit tests/project/codes.toml, and run python -m tests.project.generate."""
+    used = {*surface.codes(), *(row[-4] for row in (*RATE_LIMITS, *EVENT_LIMITS))}
+    of_commands = {*CODES["errors"], *CODES["problems"]}
+    of_servers: set[str] = set()
+    for page, header in (("admin.md", "| Code | Reason |"), ("api.md", "| Status | `code` |")):
+        table = (DOCS / page).read_text().partition(header)[2].partition("\n\n")[0]
+        of_servers.update(re.findall(r"`(\w+)`", table))
+    assert used - of_commands - of_servers == set()
+    assert of_commands - used == set()
 
 
 def test_metrics(promised: Surface) -> None:
