@@ -1,4 +1,4 @@
-"""The rollback of a log with value files to release 1.0.0, as docs/operations.md describes it."""
+"""The rollback of a log with value files to release 1.0.0, as CHANGELOG.md describes it."""
 
 from __future__ import annotations
 

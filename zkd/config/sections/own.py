@@ -177,8 +177,7 @@ class OwnSettings:
         "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
         note="Transactions are large from 1 kB. Raise the threshold if fsync is slow. "
         "0 disables value files, and the next start moves their contents into "
-        "transactions.db, as a rollback to 1.0.0 requires. With forceSync=no or "
-        "autopurge.purgeInterval=0, none are written.",
+        "transactions.db. With forceSync=no or autopurge.purgeInterval=0, none are written.",
         minimum=0,
     )
     history_retain: kinds.Retention = own(
