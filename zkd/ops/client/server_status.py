@@ -65,6 +65,8 @@ _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
 WITHIN_S = 1.0
 TLS, HTTP = "TLS", "HTTP"
+OF_SERVICE = frozenset(("no_answer", "no_leader", "not_serving", "writes_wait", "disk_full"))
+"""The problems that `ServerStatus.error` states: why a server takes no clients or no writes."""
 
 
 @dataclass(slots=True)
@@ -119,10 +121,13 @@ class ServerStatus:
         """Record why clients cannot read or write at this server."""
         self.code, self.error = code, error
 
+    def observed(self) -> list[Problem]:
+        """Return the problems in `symptoms`, without those that `error` states."""
+        return [problem for problem in problems(self.symptoms) if problem.code not in OF_SERVICE]
+
     def problems(self) -> list[Reason]:
-        """Return the problems in `symptoms`, followed by those in `reported`."""
-        found = [*problems(self.symptoms), *self.reported]
-        return [problem.as_reason() for problem in found]
+        """Return the observed problems, followed by those in `reported`."""
+        return [problem.as_reason() for problem in (*self.observed(), *self.reported)]
 
     def list_problems(self) -> None:
         """Bring `facts["problems"]` up to date with `problems`."""
@@ -142,7 +147,17 @@ def all_healthy(statuses: Sequence[ServerStatus]) -> bool:
 def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStatus:
     """Ask one server, "host:port"; whatever goes wrong is in the result."""
     status = ServerStatus(server)
-    host, port = address_of(server)
+    srvr, mntr = _ask_words(status, timeout_s, tls)
+    status.symptoms = _symptoms(status, srvr, mntr)
+    if status.serving:
+        status.facts["writable"] = not status.error
+        status.list_problems()
+    return status
+
+
+def _ask_words(status: ServerStatus, timeout_s: float, tls: Tls | None) -> tuple[str, str]:
+    """Record the server's answers in `status`. Return the answers to `srvr` and `mntr`."""
+    host, port = address_of(status.server)
     try:
         srvr = ask(host, port, "srvr", timeout_s, tls)
         if REFUSED in srvr:
@@ -154,22 +169,22 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
             if not status.error:
                 _guess(status, tls, is_closed=True)
         if status.error:
-            return status
+            return srvr, ""
         mntr = ask(host, port, "mntr", timeout_s, tls)
         conf = ask(host, port, "conf", timeout_s, tls)
         is_enough = REFUSED not in mntr and REFUSED not in conf
         info = "" if is_enough or not knows_info(srvr) else ask(host, port, "info", timeout_s, tls)
     except TimeoutError:
         _guess(status, tls, is_closed=False)
-        return status
+        return "", ""
     except (ConnectionResetError, BrokenPipeError):
         _guess(status, tls, is_closed=True)
-        return status
+        return "", ""
     except OSError as error:
         status.fail(*_failure(error))
         status.final = _is_final(error)
         status.is_port_closed = isinstance(error, ConnectionRefusedError)
-        return status
+        return "", ""
     status.serving = True
     if srvr:
         status.facts |= parse_srvr(srvr)
@@ -188,10 +203,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     status.hindrance = _hindrance(srvr, status.facts)
     if status.hindrance.text:
         status.fail(status.hindrance.code or "writes_wait", status.hindrance.text)
-    status.symptoms = _symptoms(srvr, mntr, status.facts)
-    status.facts["writable"] = not status.error
-    status.list_problems()
-    return status
+    return srvr, mntr
 
 
 def reason(hosts: str, timeout_s: float, tls: Tls | None = None) -> str:
@@ -250,7 +262,6 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
         status.fail(code, f"healthy, and takes no clients: {text}")
     else:
         status.fail(code or "not_serving", f"{first}: {text}" if text else first)
-    status.symptoms = Symptoms(kept=kept_in(srvr))
     status.waits = NOT_SERVING in first
 
 
@@ -341,18 +352,25 @@ def _mend_exposed(facts: Mapping[str, Any]) -> str:
     return f"{command}; then run {doctor}" if any(folders) else f"see {doctor}"
 
 
-def _symptoms(srvr: str, mntr: str, facts: Mapping[str, Any]) -> Symptoms:
-    """Return the symptoms in a serving server's answers, apart from why writes wait."""
+def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
+    """Return the symptoms that four-letter commands show, also those of Apache ZooKeeper."""
+    code, mode = status.hindrance.code, status.facts.get("mode", "")
     metrics = {}
     for name, value in values_in(mntr).items():
         with suppress(ValueError):
             if math.isfinite(number := float(value)):
                 metrics[name.removeprefix("zk_")] = number
     return Symptoms(
-        silent=missing_in(srvr),
-        complaints=reasons_in(srvr, PROBLEM),
+        answers=status.serving or status.waits,
+        serving=status.serving,
+        role="looking" if code in ("no_leader", "data_untrusted") else mode,
+        disk_full=code == "disk_full",
+        reason=status.hindrance if status.waits else Reason(code, status.error or ""),
+        kept=0 if status.serving else kept_in(srvr),
+        silent=missing_in(srvr) if status.serving else (),
+        complaints=reasons_in(srvr, PROBLEM) if status.serving else (),
         metrics=metrics,
-        exposed_remedy=_mend_exposed(facts),
+        exposed_remedy=_mend_exposed(status.facts),
     )
 
 

@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config, exposures
 from zkd.config.exposures import Exposure, open_secrets
 from zkd.ops.client.addresses import address_of
-from zkd.ops.client.server_status import ServerStatus, all_healthy, inquire
+from zkd.ops.client.server_status import OF_SERVICE, ServerStatus, all_healthy, inquire
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.failed_units import failed_units
 from zkd.ops.diagnosis.readings import ServerReader, sockets_at
@@ -24,7 +24,7 @@ from zkd.ops.local.server_files import require_folders
 from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import named_files
 from zkd.plugins.loader import required_auth
-from zkd.telemetry.status.problems import CRITICAL, Problem, problems
+from zkd.telemetry.status.problems import CRITICAL, Problem
 
 LOOK_AGAIN_S: Final = 0.2
 _FAULTS: Final = frozenset(
@@ -70,27 +70,27 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
             inquired.reported += failed
             inquired.list_problems()
         if inquired.serving and (reading := ServerReader(target, inquired.server).read_locally()):
-            seen = reading.symptoms
+            # What `srvr` states decides the exit status, and only `conf` names both directories.
+            by_words = inquired.symptoms
             inquired.symptoms = replace(
-                inquired.symptoms,
-                metrics=seen.metrics,
-                events=seen.events,
-                time_ms=seen.time_ms,
-                backups=seen.backups,
+                reading.symptoms,
+                silent=by_words.silent,
+                complaints=by_words.complaints,
+                exposed_remedy=by_words.exposed_remedy,
             )
             inquired.list_problems()
     return statuses
 
 
 def _has_room(status: ServerStatus) -> bool:
-    return all(one.code != "tree_full" for one in problems(status.symptoms))
+    return all(one.code != "tree_full" for one in status.observed())
 
 
 def faults_of(status: ServerStatus) -> list[Reason]:
     """Return why a server takes no writes, and its problems that are faults."""
     faults = [
         problem.as_reason()
-        for problem in (*problems(status.symptoms), *status.reported)
+        for problem in (*status.observed(), *status.reported)
         if problem.code in _FAULTS or (problem.code, problem.severity) == ("files_low", CRITICAL)
     ]
     if not status.error or status.only_leads:
@@ -153,8 +153,6 @@ def wrong_plugin_files(server: Config) -> Iterator[Exposure]:
 WITHIN_S: Final = 3.0
 """How long the members have for their reports. Each member waits up to a second for each of its own
 processes."""
-_OF_SERVICE: Final = frozenset(("no_leader", "not_serving", "writes_wait", "disk_full"))
-"""The problems that the client port states as the reason why a server takes no writes."""
 
 
 def reports_of(target: Target, statuses: Sequence[ServerStatus]) -> Replies:
@@ -193,9 +191,9 @@ def problems_in(report: dict[str, Any]) -> list[Problem]:
 
 def _add(status: ServerStatus, reported: list[Problem]) -> None:
     """Add the problems that the client port has not shown."""
-    known = {problem.code for problem in problems(status.symptoms)}
+    known = {problem.code for problem in status.observed()}
     if status.error and (status.serving or status.waits):
-        known |= _OF_SERVICE
+        known |= OF_SERVICE
     status.reported = [problem for problem in reported if problem.code not in known]
     if status.reported:
         status.list_problems()

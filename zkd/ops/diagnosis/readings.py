@@ -14,13 +14,12 @@ from typing import Any, Final
 
 from zmq import ZMQError
 
-from zkd.base.attempts import Attempts
 from zkd.base.bus.queries import Statistics
-from zkd.base.errors import OperatorError, Reason
-from zkd.ops.backup.status import failed_backups
+from zkd.base.errors import OperatorError
 from zkd.ops.client.server_status import inquire
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import answers_at
+from zkd.ops.local.symptoms import read_symptoms
 from zkd.storage.treefile.schema import signed, unsigned
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import monitor
@@ -90,7 +89,8 @@ class ServerReader:
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
         dumps = [answer["metrics"] for answer in answers.values() if "metrics" in answer]
-        top = top_lists(dumps).marked(answers.get("admin", {}).get("path_depth", 0))
+        admin = answers.get("admin", {})
+        top = top_lists(dumps).marked(admin.get("path_depth", 0))
         reading = Reading(time.monotonic(), dump=merge(dumps), top=top)
         reading.values = dict(monitor(reading.dump))
         reading.processes = frozenset(answer.get("pid", 0) for answer in answers.values())
@@ -102,35 +102,21 @@ class ServerReader:
             for session, (host, port) in reply.get("clients", {}).items():
                 reading.clients[hex(unsigned(session))] = f"{host}:{port}"
         self._sessions = [signed(int(name, 16)) for name in top.session_names()]
-        data_dir = answers.get("admin", {}).get("data_dir")
-        events, reading.slow = latest_events(Path(data_dir)) if data_dir else ([], [])
+        data_dir = Path(admin["data_dir"]) if "data_dir" in admin else None
+        events, reading.slow = latest_events(data_dir) if data_dir else ([], [])
         frontends = sum(name.startswith("frontend") for name in (*answers, *missing))
-        reading.symptoms = Symptoms.of(
-            replace(Gathered.of(answers, frontends), missing=missing),
-            metrics=reading.dump,
-            events=events,
-            backups=failed_backups(Path(data_dir)) if data_dir else Attempts(),
-            time_ms=int(time.time() * 1000),
-        )
+        state = replace(Gathered.of(answers, frontends), missing=missing)
+        reading.symptoms = read_symptoms(state, reading.dump, events, data_dir, with_secrets=True)
         return reading
 
     def _of_words(self) -> Reading:
         status = inquire(self.address, self._target.timeout_s, self._target.context())
-        facts, reason = status.facts, status.hindrance
-        if not status.waits:
-            reason = Reason(reason.code, status.error or "")
+        facts = status.facts
         reading = Reading(time.monotonic(), facts.get("mode", ""), facts.get("server_id", 0))
         reading.zxid = facts.get("zxid", "")
         reading.values = {name: facts[fact] for fact, name in _OF_SRVR.items() if fact in facts}
         reading.values |= status.symptoms.metrics
-        reading.symptoms = replace(
-            status.symptoms,
-            answers=status.serving or status.waits,
-            serving=status.serving,
-            role="looking" if reason.code in ("no_leader", "data_untrusted") else reading.role,
-            disk_full=reason.code == "disk_full",
-            reason=reason,
-        )
+        reading.symptoms = status.symptoms
         return reading
 
 

@@ -15,6 +15,7 @@ from zkd.config import Config
 from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
 from zkd.ops.backup.status import summary
+from zkd.ops.local.symptoms import read_symptoms
 from zkd.ops.local.tenants import tenants_in
 from zkd.ops.reasons import reason_fields
 from zkd.server.admin.author_collector import AuthorCollector
@@ -26,7 +27,7 @@ from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.four_letter_words import latencies
-from zkd.telemetry.status.problems import Symptoms, problems
+from zkd.telemetry.status.problems import problems
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +90,10 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         **fullest_disk(config),
     }
     if isinstance(arguments, dict) and arguments.get("problems"):
-        seen = _symptoms(state)
+        answers = state.queries.wait(Statistics(["metrics"])).by_name
+        metrics = merge(answer.get("metrics", {}) for answer in answers.values())
+        gathered = Gathered.of(answers, config.frontends)
+        seen = read_symptoms(gathered, metrics, readable_events(config), config.data_dir)
         report |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
         report["problems"] = list(map(asdict, problems(seen)))
     elif isinstance(arguments, dict) and arguments.get("role"):
@@ -141,13 +145,3 @@ def _host(config: Config, listened: str | None) -> str:
     line = reachable(config).servers.get(config.my_id or 0) if config.distributed else None
     hosts = (listened, line.addresses[0].host if line is not None else "")
     return next((host for host in hosts if host and host not in WILDCARDS), socket.gethostname())
-
-
-def _symptoms(state: MemberState) -> Symptoms:
-    answers = state.queries.wait(Statistics(["metrics"])).by_name
-    return Symptoms.of(
-        Gathered.of(answers, state.config.frontends),
-        metrics=merge(answer["metrics"] for answer in answers.values() if "metrics" in answer),
-        events=readable_events(state.config),
-        time_ms=int(time.time() * 1000),
-    )

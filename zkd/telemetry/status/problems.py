@@ -1,8 +1,9 @@
 """The rules that detect problems in a server and its ensemble. Pure.
 
-`zkd status`, `zkd top`, `zkd doctor` and the console all use these rules. Each of them passes the
-symptoms that it can read, and a rule whose reading is missing reports nothing. The thresholds are
-the same as in conf/alerts.yaml and conf/objectives.yaml, but they apply without a delay.
+`zkd status`, `zkd top`, `zkd doctor` and the console all use these rules, with the readings of
+zkd/ops/local/symptoms.py. Four-letter commands give fewer readings, and a rule whose reading is
+missing reports nothing. The thresholds are the same as in conf/alerts.yaml and
+conf/objectives.yaml, but they apply without a delay.
 """
 
 from __future__ import annotations
@@ -21,7 +22,6 @@ from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.reasons import LEADER_ONLY, OWN_FAILURES, STALE, STEPS
 
 if TYPE_CHECKING:
-    from zkd.telemetry.status.answers import Gathered
     from zkd.telemetry.status.events import TimelineEvent
 
 CRITICAL: Final = "critical"
@@ -139,22 +139,6 @@ class Symptoms:
     """The failed backups, for a reader of dataDir only: the error can quote a command."""
     exposed_remedy: str = "see zkd doctor files CONFIG"
     """The command that closes exposed files, if the server's directories are known."""
-
-    @classmethod
-    def of(cls, state: Gathered, **more: Any) -> Symptoms:
-        """Return the symptoms in the answers of a server's processes, with further fields."""
-        peer: Mapping[str, Any] = state.peer or {}
-        return cls(
-            serving=peer.get("serving", not state.hindrance.text),
-            role=peer.get("mode", ""),
-            disk_full=state.storage is not None and state.storage["full"],
-            reason=state.hindrance,
-            kept=state.kept,
-            uptime_ms=peer.get("uptime_ms"),
-            silent=state.missing,
-            complaints=state.complaints,
-            **more,
-        )
 
 
 def problems(symptoms: Symptoms) -> list[Problem]:

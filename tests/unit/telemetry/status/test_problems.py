@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from zkd.base.errors import Reason
+from zkd.ops.local.symptoms import read_symptoms
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status import problems as rules
 from zkd.telemetry.status.answers import Gathered
@@ -56,7 +58,8 @@ def near_limits(share: float) -> dict[str, object]:
 
 
 def test_a_rule_without_its_reading_says_nothing() -> None:
-    assert codes(Symptoms()) == codes(Symptoms.of(Gathered([], None, None, []))) == []
+    unread = read_symptoms(Gathered([], None, None, []), {}, [], None)
+    assert codes(Symptoms()) == codes(unread) == []
     assert (
         codes(Symptoms(metrics={"open_file_descriptor_count": 9, "zkd_memory_used_bytes": 9})) == []
     )
@@ -80,8 +83,10 @@ def test_only_lost_leaders_count_as_elections(role: str, after: str, expected: l
 def test_problems_come_worst_first() -> None:
     leader = member(1, role="leader")
     assert codes(Symptoms(members=[leader, member(2), member(3)])) == []
-    symptoms = Symptoms.of(
-        Gathered([{"reload_refused": True}], None, {"full": True}, ["peer"]),
+    state = Gathered([{"reload_refused": True}], None, {"full": True}, ["peer"])
+    symptoms = replace(
+        read_symptoms(state, {}, [], None),
+        time_ms=0,
         members=[
             leader, member(2, lag=20_000, disk_free_bytes=1), member(3, role="down", serving=False)
         ],

@@ -12,6 +12,7 @@ import socket
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import cache
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membersh
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
 from zkd.ops.local.members import Replies
+from zkd.ops.local.symptoms import read_symptoms
 from zkd.ops.reasons import reason_fields
 from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
@@ -35,7 +37,7 @@ from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.events import text_without_paths
 from zkd.telemetry.status.health import FEED, lag
-from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, Symptoms, is_absent, problems
+from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, is_absent, problems
 
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
@@ -60,9 +62,8 @@ def overview(call: Call) -> Json:
     if absent and call.config.distributed:
         own = {call.config.my_id or 0: contacts_in(events, now_ms)}
         _add_beginnings(absent, console.reports.contacts() | own)
-    symptoms = Symptoms.of(
-        state, metrics=metrics, rates=rates, members=members, events=events, time_ms=now_ms
-    )
+    symptoms = read_symptoms(state, metrics, events, call.config.data_dir)
+    symptoms = replace(symptoms, rates=rates, members=members)
     return {
         "time_ms": now_ms,
         "server_id": call.config.my_id or 0,
