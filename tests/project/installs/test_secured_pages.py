@@ -170,8 +170,8 @@ def test_backup_and_restore(hosts: Hosts) -> None:
 
     shell(zk1, "zkd shell set /app/config workers=4; zkd backup /etc/zkd/zoo.cfg")
     shell(zk1, "zkd shell -y deleteall /app")
-    typed = page("restore.md", "Restore a subtree", "Restore a running ensemble")
-    typed[0].printed = ["... delete ...sasl:operator... /app..."]  # the page has another login
+    typed = page("restore.md", "Undo a mistake", "Restore a running ensemble")
+    typed[0].printed = ["undoing the deletion of /app ... by ...sasl:operator...undid action ..."]
     on_zk1(hosts, "restore.md", typed)
 
     # Disaster recovery: all members have lost their data.
