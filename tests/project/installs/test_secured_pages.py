@@ -1,7 +1,7 @@
 """The manual, typed with the Debian package and OpenSSH on a workstation and four members.
 
 The first test begins at the fresh installation. The others get a new secured ensemble by the same
-page. Commands that are written for an open ensemble are changed only as ensembles.md says.
+page. Commands that are written for an open ensemble get the TLS port and the profile.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LOGINS = "Add company logins"
 MEMBERS = ("zk1", "zk2", "zk3")
 ON_A_MEMBER = LOGIN | {"ZKD_PROFILE": "/etc/zkd/profile"}
 SECURED = {";zk4:2181": "", ":2181": ":2281", " -a digest:super": ""}
-"""What ensembles.md tells the operator of a secured ensemble to change in its commands."""
+"""What differs on a secured ensemble in the commands of ensembles.md and members.md."""
 SECURED |= {
     "1 zk1 ": "1 zk1:2281 ",
     "4 with it, then add it": "4 with it, then add it\nit needs...",
@@ -80,7 +80,7 @@ def on_zk1(
 
 
 def prepare(hosts: Hosts, name: str) -> None:
-    """What members.md asks for on a new machine of a secured ensemble."""
+    """Give a new machine its certificate and users, but do not start its server."""
     shell(hosts[name], ERASE)
     copy = f"zkd ensemble create main {name}; scp -qr main/{name} {name}:"
     shell(hosts["desk"], f"{copy}; ssh {name} zkd ensemble install {name} --start no")
@@ -122,11 +122,11 @@ def test_the_rest_of_that_page(hosts: Hosts) -> None:
 
 
 def test_lost_machines_are_replaced(hosts: Hosts) -> None:
-    """Both cases of that page: a machine with the old name, and one with another name."""
+    """Both cases of the manual: a machine with the old name, and one with another name."""
     anew(hosts)
     desk = hosts["desk"]
     shell(hosts["zk3"], ERASE)
-    shell(desk, "scp -qr main/zk3 zk3:; ssh zk3 zkd ensemble install zk3")
+    follow_steps("members.md", page("members.md", "On a secured ensemble"), desk, LOGIN)
     assert modes(desk, "--profile main/profile") == ["follower", "follower", "leader"]
 
     shell(hosts["zk3"], ERASE)
@@ -141,10 +141,10 @@ def test_ensembles_are_changed_by_their_files(hosts: Hosts) -> None:
     anew(hosts)
     on_zk1(hosts, "regions.md", page("regions.md", "Multiple data centers"))
     on_zk1(hosts, "ensembles.md", page("ensembles.md", "Show the members", changed=SECURED))
-    sections = ["Replace a member", "Change members without reconfig"]
+    sections = ["Replace a member", "Add a member", "Remove a member"]
     states = {
         "Replace a member": lambda: prepare(hosts, "zk3"),
-        "Change members without reconfig": lambda: prepare(hosts, "zk4"),
+        "Add a member": lambda: prepare(hosts, "zk4"),
     }
     on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED), states)
 
@@ -155,7 +155,7 @@ def test_ensembles_are_changed_while_they_run(hosts: Hosts) -> None:
     sections = ["Rolling restart", "Move the leader"]
     on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED))
     # Without "Dynamic reconfiguration": a secured ensemble has reconfigEnabled and a superuser.
-    sections = ["Add a member", "Remove a member", "Replace a member at a new address"]
+    sections = ["Add a member without a restart", "Remove a member without a restart"]
     on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -80,8 +81,10 @@ def test_operations(booted: Machine) -> None:
 # ---- docs/ensembles.md and members.md: on an ensemble of three and a new machine
 
 PAGE = "members.md"
-BY_FILES = "Change members without reconfig"
-PREPARING = "Prepare a new machine"
+REPLACING = "Replace a member"
+RENAMING = "Change an IP address or host name"
+BY_FILES = ("Add a member", "Remove a member")
+BY_RECONFIG = ("Dynamic reconfiguration", *(f"{title} without a restart" for title in BY_FILES))
 GROWING = "From one server to three, and back"
 STANDALONE = """
 systemctl stop zkd zkd@zk2 zkd@zk3
@@ -92,27 +95,45 @@ zkd shell -s zk1 create /app precious
 cp /var/lib/zkd/identity.json /var/lib/zkd.identity
 """
 """Three standalone servers, as the package starts them. Only zk1 has been used."""
-STATES = {"Replace a member": "ssh zk3 systemctl stop zkd; rm -r /srv/zk3/*"}
+LOSE_ZK3 = "zkd shell -s zk1 create /app precious; ssh zk3 systemctl stop zkd; rm -r /srv/zk3/*"
 
 
-@pytest.mark.parametrize("by_files", [False, True], ids=["reconfig", "files"])
+def below(*sections: str) -> list[Step]:
+    """The steps of these sections of the page."""
+    found = [one for one in steps(ROOT / "docs" / PAGE) if one.section in sections]
+    assert {one.section for one in found} == set(sections)
+    return found
+
+
 @pytest.mark.suite("operation")
-def test_ensembles(by_files: bool, booted: Machine) -> None:
-    """The section for ensembles without `reconfigEnabled` gets an ensemble of its own."""
-    others = (one for one in steps(ROOT / "docs" / PAGE) if one.section != GROWING)
-    chosen = [
-        one for one in others if one.section == PREPARING or (one.section == BY_FILES) == by_files
+def test_ensembles(booted: Machine) -> None:
+    follow("ensembles.md", booted, build(booted))
+
+
+@pytest.mark.parametrize("sections", [BY_RECONFIG, BY_FILES], ids=["reconfig", "files"])
+@pytest.mark.suite("operation")
+def test_a_member_is_added_and_removed(sections: tuple[str, ...], booted: Machine) -> None:
+    follow_steps(PAGE, below(*sections), booted, build(booted) | {"ZKD_PASSWORD": "secret"})
+
+
+@pytest.mark.parametrize("host", ["zk3", "zk4"])
+@pytest.mark.suite("operation")
+def test_a_member_is_replaced(host: str, booted: Machine) -> None:
+    """The new machine has the name of the lost one, or another name."""
+    chosen = [replace(one, command=one.command.replace("zk3", host)) for one in below(REPLACING)]
+    if host != "zk3":
+        *edit, restart = below(RENAMING)
+        chosen = [*edit, *chosen, restart]
+    chosen += [
+        Step(0, f"zkd ensemble -s {host}", ["...3 of 3 voters are serving..."]),
+        Step(0, f"zkd shell -s {host} get /app", ["precious"]),
     ]
-    assert chosen
-    environment = build(booted) | {"ZKD_PASSWORD": "secret"}
-    if not by_files:
-        follow("ensembles.md", booted, environment)
-    follow_steps(PAGE, chosen, booted, environment, {} if by_files else STATES)
+    follow_steps(PAGE, chosen, booted, build(booted), {"": LOSE_ZK3})
 
 
 @pytest.mark.suite("operation")
 def test_from_one_server_to_three_and_back(booted: Machine) -> None:
-    section = [one for one in steps(ROOT / "docs" / PAGE) if one.section == GROWING]
+    section = below(GROWING)
     back = next(at for at, one in enumerate(section) if one.command.startswith("apply()"))
     as_three = [
         Step(0, "zkd ensemble -s zk1", ["...3 of 3 voters are serving..."]),
