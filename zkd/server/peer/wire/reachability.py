@@ -15,7 +15,6 @@ from struct import Struct
 from time import monotonic
 from typing import Final, Protocol
 
-TCP_INFO_BYTES: Final = 60
 _INFO: Final = Struct("=2xBB40xI8xI")
 """Extracts from Linux's struct tcp_info (include/uapi/linux/tcp.h): tcpi_retransmits, tcpi_probes,
 tcpi_last_data_sent and tcpi_last_ack_recv (both in ms)."""
@@ -39,19 +38,24 @@ CHECKS: Final = 4
 """How many times each connection is checked per multiAddress.reachabilityCheckTimeoutMs."""
 
 
+def _tcp_info(sock: socket.socket) -> tuple[int, ...]:
+    """Return the fields of _INFO. Raises OSError, also under an emulator that omits them."""
+    info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
+    if len(info) < _INFO.size:
+        raise OSError("TCP_INFO is incomplete")
+    return _INFO.unpack(info)
+
+
 def unanswered_ms(transport: asyncio.Transport | None) -> int:
     """Return for how many ms TCP retransmissions or probes have gone unanswered; 0 if none have."""
     if transport is None or transport.is_closing():
         return 0
     try:
-        info = transport.get_extra_info("socket").getsockopt(
-            socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES
-        )
+        retransmits, probes, sent_ms, silent_ms = _tcp_info(transport.get_extra_info("socket"))
     except OSError:
         return 0
-    retransmits, probes, sent_ms, silent_ms = _INFO.unpack(info)
     unanswered = retransmits and UNDER_WAY_MS <= sent_ms < silent_ms
-    return int(silent_ms) if unanswered or probes > 1 else 0
+    return silent_ms if unanswered or probes > 1 else 0
 
 
 async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
@@ -72,15 +76,14 @@ async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
                     sock.setsockopt(level, key, value)
                 return True
             await asyncio.sleep(POLL_S)
-    except OSError:  # the connection has just ended
+    except OSError:  # the connection has just ended, or the kernel does not say
         pass
     return False
 
 
 def silent_ms(sock: socket.socket) -> int:
     """Return the milliseconds since the last TCP acknowledgment from the other end."""
-    *_, silent = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES))
-    return int(silent)
+    return _tcp_info(sock)[-1]
 
 
 def round_trip_s(sock: socket.socket | None) -> float:

@@ -10,6 +10,7 @@ import socket
 import ssl
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import uvloop
@@ -20,7 +21,7 @@ from tests.harness.certificates import Authority
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect_once
-from zkd.server.peer.wire.reachability import ReachabilityCheck, unanswered_ms
+from zkd.server.peer.wire.reachability import ReachabilityCheck, acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Security, is_from_canceled_handshake
 
 
@@ -229,3 +230,11 @@ def test_a_login_that_continues_after_the_cancellation_writes_nothing() -> None:
     fed: list[bytes] = []
     uvloop.run(work())
     assert not fed
+
+
+def test_an_emulator_without_tcp_figures_reports_neither_silence_nor_an_answer() -> None:
+    """QEMU returns four bytes of TCP_INFO, however many are requested."""
+    sock = mock.Mock(getsockopt=lambda _level, _key, size=0: b"\1\0\0\0" if size else 0)
+    transport = mock.Mock(is_closing=lambda: False, get_extra_info=lambda _: sock)
+    assert unanswered_ms(transport) == 0
+    assert not uvloop.run(acknowledges(transport, 30))
