@@ -73,11 +73,11 @@ def unpack_sources(release: str, folder: Path) -> Path:
         check=True,
     )
     subprocess.run(["tar", "x", "-C", folder], input=archive.stdout, check=True)
-    _register_plugins(folder)
+    register_plugins(folder)
     return folder
 
 
-def _register_plugins(sources: Path) -> None:
+def register_plugins(sources: Path) -> None:
     """Hide the entry points of the installed release, which has more kinds of plugins."""
     project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
     installed = sources / "zkd_server-0.dist-info"
