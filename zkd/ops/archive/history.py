@@ -289,6 +289,7 @@ class ArchiveHistory:
             mend = f"choose a point in time from {more}" + ", or from ".join(
                 map(span_text, spans[-SPANS_SHOWN:])
             )
+            mend += "; another member's history or a backup may cover other times"
         what = f"the tree at {moment} is not available" + (why and f": {why}")
         return OperatorError(what, self.where, mend, code="moment_unavailable")
 
