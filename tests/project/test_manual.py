@@ -44,6 +44,7 @@ def test_the_readme_has_the_figures_of_the_pages_that_it_links_to():
     for words, case in HEADLINE_CASES.items():
         ours, theirs = shown.pop(next(name for name in shown if words in name))
         assert ours == measured[case][3]
+        assert f"{theirs} for" in results
         assert round(int(ours.replace(",", "")) / int(theirs.replace(",", "")), 2) == ratios[case]
     for name, figures in shown.items():
         page, anchor = re.search(r"\]\((.+)#(.+)\)", name).groups()
