@@ -203,7 +203,7 @@ def _picked(pick: Callable[[ast.AST], object]) -> set[str]:
 
 
 def _nodes() -> Iterator[ast.AST]:
-    """All nodes of the sources. They are parsed anew, because their trees take much memory."""
+    """All nodes of the sources. Each call parses again, because the trees take much memory."""
     import zkd
 
     package = Path(zkd.__path__[0])

@@ -353,7 +353,7 @@ def _mend_exposed(facts: Mapping[str, Any]) -> str:
 
 
 def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
-    """Return the symptoms that four-letter commands show, also those of Apache ZooKeeper."""
+    """Return the symptoms that four-letter commands show, also on Apache ZooKeeper."""
     code, mode = status.hindrance.code, status.facts.get("mode", "")
     metrics = {}
     for name, value in values_in(mntr).items():
