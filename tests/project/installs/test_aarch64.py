@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import random
 import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 from contextlib import closing
 from pathlib import Path
 
@@ -27,13 +29,29 @@ VALUE_BYTES = PAGE_BYTES // 2 + 50
 """Each such value has a page to itself, so a snapshot of pages is twice as long as one of rows."""
 
 
+def cross_compile(sources: Path) -> None:
+    """Compile for aarch64 with this machine's mypyc, which takes the emulated Python's settings."""
+    root, python = PYTHON.parents[1] / "root", f"python{sysconfig.get_python_version()}"
+    settings = "_sysconfigdata__aarch64-linux-gnu"
+    shutil.copy(root / "usr" / "lib" / python / f"{settings}.py", sources.parent)
+    environment = os.environ | {
+        "_PYTHON_SYSCONFIGDATA_NAME": settings,
+        "PYTHONPATH": str(sources.parent),
+        "CC": "aarch64-linux-gnu-gcc",
+        "CPPFLAGS": f"-I{root}/usr/include/{python} -idirafter {root}/usr/include",
+    }
+    command = [sys.executable, ROOT / "hatch_build.py", "--in-this-folder"]
+    subprocess.run(command, cwd=sources, env=environment, check=True)
+
+
 @pytest.fixture(name="zkd")
 def _zkd(tmp_path: Path) -> tuple[str, ...]:
-    """The command `zkd` on aarch64, from a copy of this checkout."""
+    """The command `zkd` on aarch64, from a compiled copy of this checkout."""
     if not PYTHON.exists():
         pytest.skip(f"there is no {PYTHON}: make suite NAME=packages")
     sources = tmp_path / "sources"
     shutil.copytree(ROOT / "zkd", sources / "zkd", ignore=shutil.ignore_patterns("*.so"))
+    cross_compile(sources)
     shutil.copytree(ROOT / "plugins", sources, dirs_exist_ok=True)
     shutil.copy(ROOT / "pyproject.toml", sources)
     register_plugins(sources)
@@ -73,7 +91,7 @@ def test_an_aarch64_member_joins_by_pages_leads_and_restores_a_backup(
         ensemble.start(3)
         ensemble.serving(3)
         assert [*map(architecture, (first, second, arm))] == ["x86_64", "x86_64", "aarch64"]
-        assert metric(arm.port, "zkd_compiled") == 0
+        assert metric(arm.port, "zkd_compiled") == 1
         (size,) = re.findall(r"snapshot\.received .* size=(\d+)", arm.log.read_text())
         assert int(size) > 500_000 + VALUES * PAGE_BYTES
         assert seen(arm.port) == seen(first.port)
