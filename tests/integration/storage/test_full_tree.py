@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import random
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -189,6 +191,34 @@ def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Pat
         until(lambda: grows(client), 10)
         assert seen(servers[1].port) == seen(servers[2].port) == seen(servers[3].port)
         assert servers[1].log.read_text().count("member.serving") == 1
+
+
+@pytest.mark.suite("ensembles")
+@pytest.mark.apache
+def test_disks_that_fill_under_a_leader_of_apache_zookeeper_are_enlarged(run_zkd: RunZkd) -> None:
+    """The steps of docs/runbooks/disk-full.md for a mixed ensemble."""
+    ensemble = Ensemble("ZZA", started=False)
+    servers = ensemble.servers
+    with on_volumes(ensemble, SMALL_MIB, SMALL_MIB, 1000):
+        ensemble.start(3, 1)
+        assert ensemble.leader() == 3
+        ensemble.start(2)
+        ensemble.all_serve()
+        client, acknowledged = ensemble.client(3), set()
+        client.create("/leak")
+        with suppress(ConnectionLoss):
+            for number in range(10 * SMALL_MIB):
+                client.create(f"/leak/{number}", random.Random(number).randbytes(500_000))
+                acknowledged.add(str(number))
+        client.stop()
+        until(lambda: all("log.full" in servers[sid].log.read_text() for sid in (1, 2)))
+        for sid in (1, 2):
+            resize(servers[sid].data_dir, 1000)
+        ensemble.all_serve()
+        client = ensemble.client(1)
+        assert acknowledged <= set(client.get_children("/leak"))
+        assert run_zkd("shell", "-s", servers[1].hosts, "--yes", "deleteall", "/leak")[0] == 0
+        assert grows(client)
 
 
 @pytest.mark.suite("scale")
