@@ -191,8 +191,8 @@ def wipe(server: Server, sid: int) -> None:
 def copy_data(source: Path, target: Path) -> None:
     """Replace a stopped server's directory by a copy of another one; `myid` stays."""
     kept = (target / "myid").read_text() if (target / "myid").exists() else None
-    shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns("run"))
+    shutil.rmtree(target, ignore_errors=True)  # a mount point stays
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("run"), dirs_exist_ok=True)
     if kept is not None:
         (target / "myid").write_text(kept)
 
