@@ -39,10 +39,11 @@ def started(directory, settings=SHORT):
     return engine, model
 
 
-def write(engine, model, count):
-    """Write 100 kB `count` times, and give the purge its chance."""
+def write(engine, model, count, size=100_000):
+    """Write `size` bytes `count` times, and give the purge its chance. A log above its share is
+    purged either to the retention or just to the share, depending on when the flush ends."""
     for _ in range(count):
-        engine.append([model.set("/a", bytes(100_000))])
+        engine.append([model.set("/a", bytes(size))])
     work_until(engine, lambda: engine.tree.zxid == engine.durable)
     engine.tree.flush()
     for _ in range(10):
@@ -58,7 +59,7 @@ def test_the_history_holds_back_at_most_the_share_of_the_log(tmp_path):
         write(engine, model, 25)
         assert engine.log.used_bytes() < 2.5 * MB
         first = engine.log.first()
-        write(engine, model, 5)
+        write(engine, model, 5, size=1)
         assert engine.log.first() == first, "below the limit, the purge waits again"
 
 
