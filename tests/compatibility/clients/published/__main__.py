@@ -7,36 +7,49 @@ import time
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 from tests.compatibility.clients.published import junit
-from tests.compatibility.clients.published.results import Verdict, judge
-from tests.compatibility.clients.published.suites import SUITES, TestClass
+from tests.compatibility.clients.published.results import Results, Verdict, judge
+from tests.compatibility.clients.published.suites import SUITES, Exclusion, TestClass
 from tests.runner import BUILD, CommandLine, run_program
 
 LOGS = BUILD / "published-tests"
 
 
-def check(test: TestClass, zkd: bool) -> Verdict:
-    """Run a class and print its verdict.
+def _log(test: TestClass, zkd: bool) -> Path:
+    return LOGS / f"{test.name}{'' if zkd else '-apache'}.log"
 
-    Failed methods run a second time, because many of the tests assume a fast machine.
-    """
-    began = time.monotonic()
-    log = LOGS / f"{test.name}{'' if zkd else '-apache'}.log"
+
+def _excluded(test: TestClass, zkd: bool) -> dict[str, Exclusion]:
+    return {name: why for name, why in test.excluded.items() if zkd or not why.run}
+
+
+def attempt(test: TestClass, zkd: bool) -> Results:
+    """Run a class for the first time, and print its counts."""
+    began, log, excluded = time.monotonic(), _log(test, zkd), _excluded(test, zkd)
     log.unlink(missing_ok=True)
-    excluded = {name: why for name, why in test.excluded.items() if zkd or not why.run}
     results = junit.run(test, [name for name, why in excluded.items() if not why.run], zkd, log)
+    counts = judge(results, excluded, zkd).counts
+    print(f"{test.name}: {_counted(counts)} ({time.monotonic() - began:.0f} s)", flush=True)
+    return results
+
+
+def conclude(test: TestClass, results: Results, zkd: bool) -> Verdict:
+    """Repeat a class's failed methods, and print what has failed.
+
+    Many of the tests assume a fast machine, so no other class may run meanwhile.
+    """
+    excluded = _excluded(test, zkd)
     first = verdict = judge(results, excluded, zkd)
     if first.failed and "" not in first.failed:
-        again = junit.run(test, results.keys() - first.failed.keys(), zkd, log)
-        results |= {name: again[name] for name in again.keys() & {"", *first.failed}}
+        again = junit.run(test, results.keys() - first.failed.keys(), zkd, _log(test, zkd))
+        results = results | {name: again[name] for name in again.keys() & {"", *first.failed}}
         verdict = judge(results, excluded, zkd)
-    lines = [f"{test.name}: {_counted(verdict.counts)} ({time.monotonic() - began:.0f} s)"]
     for name in first.failed.keys() - verdict.failed.keys():
-        lines.append(f"    {name} passed at the second attempt; first: {first.failed[name]:.200}")
+        print(f"{test.name}.{name} passed at the second attempt; first: {first.failed[name]:.200}")
     for name, problem in (verdict.failed | verdict.outdated).items():
-        lines.append(f"    FAILED {name or 'the class'}: {problem:.300}")
-    print("\n".join(lines), flush=True)
+        print(f"FAILED {test.name} {name or 'as a class'}: {problem:.300}")
     return verdict
 
 
@@ -60,7 +73,8 @@ def main(command: CommandLine) -> bool:
         suite.classpath(zkd)  # download and compile once
     LOGS.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(options.jobs) as pool:
-        verdicts = list(pool.map(partial(check, zkd=zkd), tests))
+        attempts = list(pool.map(partial(attempt, zkd=zkd), tests))
+    verdicts = [conclude(test, one, zkd) for test, one in zip(tests, attempts, strict=True)]
     totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for test, verdict in zip(tests, verdicts, strict=True):
         totals[test.suite.name].update(verdict.counts, classes=1)
