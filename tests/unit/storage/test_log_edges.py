@@ -436,6 +436,51 @@ def test_a_joined_read_takes_only_its_size_from_value_files(large):
     assert reader.joined(0, 10, 0) == (0, b"", [])
 
 
+@pytest.mark.parametrize(
+    ("wanted", "count"), [(1, 1), (6000, 1), (6001, 2), (13_000, 2), (13_001, 3), (MIB, 4)]
+)
+def test_a_joined_read_takes_adjacent_values_with_one_call(large, wanted, count):
+    log, reader = large
+    written = rows((0x0102_0304 << 32) + 1, [5000, 6000, 7000, 8000, 9000])
+    log.append(written)
+    after, bodies = written[0][0], [body for _, body in written[1 : 1 + count]]
+    with system_calls("pread") as calls:
+        joined = reader.joined(after, MAX_ZXID, wanted)
+    assert joined == (after, b"".join(bodies), list(map(len, bodies)))
+    assert [call[2:] for call in calls] == [(len(joined[1]), 5000)]
+
+
+@pytest.mark.parametrize("sizes", [[9000, 40, 9000], [9000, 9000, 9000]], ids=["row", "file"])
+def test_a_joined_read_continues_in_a_row_or_in_the_next_value_file(large, monkeypatch, sizes):
+    log, reader = large
+    monkeypatch.setattr(values, "FILE_BYTES", 15_000)
+    written = rows(1, sizes)
+    for one in written:
+        log.append([one])
+    with system_calls("pread") as calls:
+        assert reader.joined(0, 3, MIB) == (0, b"".join(body for _, body in written), sizes)
+    assert {call[2] for call in calls} == {9000}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "crc = crc + 1",
+        "zxid = 4",
+        "body = CAST(x'01' || substr(body, 2) AS BLOB)",
+        "body = CAST(substr(body, 1, 48) || x'ffffb9b0' AS BLOB)",  # 4 GiB in all
+    ],
+    ids=["checksum", "zxid", "header", "length"],
+)
+def test_a_joined_read_names_a_damaged_reference_among_adjacent_values(large, change):
+    log, reader = large
+    log.append(rows(1, [9000] * 3))
+    log.db.execute(f"UPDATE txn SET {change} WHERE zxid = 3")
+    with pytest.raises(LogCorrupt) as caught:
+        reader.joined(0, 4, MIB)
+    assert caught.value.good == 2
+
+
 # ---- value files
 
 
