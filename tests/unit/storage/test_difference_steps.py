@@ -298,7 +298,7 @@ def test_a_restore_that_needs_an_omitted_value_is_refused(tmp_path, live, below)
     with pytest.raises(OperatorError) as caught:
         compared(tmp_path, live, wanted, below=below)
     assert (caught.value.where, bool(caught.value.what)) == ("/a", True)
-    assert caught.value.code == "values_omitted" or not live
+    assert (caught.value.code, bool(caught.value.mend)) == ("values_omitted", True)
 
 
 def test_the_paths_to_delete_wait_in_a_file_without_journal_or_syncs(tmp_path, monkeypatch):

@@ -369,6 +369,30 @@ def test_the_size_of_the_log_limits_its_rows_and_estimates_the_backlog_of_the_ar
 # ---- the share of the volume
 
 
+@pytest.mark.parametrize(
+    ("is_crowded", "unrecorded", "left"), [(False, 16, 1), (True, 16, 16), (True, 17, 1)]
+)
+def test_another_programs_files_cost_no_small_backlog_of_the_history(
+    log, is_crowded, unrecorded, left
+):
+    keeper, log.row_bytes = log.keep(), MIB
+    log.append(100)
+    if is_crowded:
+        keeper.is_crowded = True
+    keeper.weigh(100 - unrecorded)
+    log.limit(2 * MIB - 1, 8)
+    log.shrink(99)
+    assert keeper.rows == left
+
+
+def test_a_crowded_log_spares_nothing_before_the_history_has_reported(log):
+    keeper = log.keep(100)
+    keeper.is_crowded = True
+    log.limit(1, 8)
+    log.shrink(99)
+    assert keeper.rows == 1
+
+
 def test_a_log_above_its_share_gives_up_only_rows_that_the_tree_file_has(log):
     keeper, log.value_bytes = log.keep(100), 500
     assert (keeper.can_shrink(5), log.shrink()) == (False, (False,))
