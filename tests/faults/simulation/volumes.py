@@ -109,7 +109,7 @@ class Volumes:
         """Whether an old volume that was noticed too late has left most voters without a vote."""
         group, voters = self.group, self.group.checks.voters
         states = [node.peer.state for node in group.nodes.values() if node.peer is not None]
-        unfit = group.guarantees.servers_with_data_aside()
+        unfit = group.guarantees.servers_with_data_aside() | group.guarantees.accused
         unfit |= {state.sid for state in states if state.rolled_back or not state.trusted}
         return self.rolled_back and 2 * len(unfit.intersection(voters)) > len(voters)
 

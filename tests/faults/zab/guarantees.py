@@ -48,6 +48,8 @@ class Guarantees:
         """The highest zxid that a client has seen in an earlier timeline."""
         self._ids: dict[int, str] = {}
         """The settled ID of each timeline."""
+        self.accused: set[int] = set()
+        """The servers that were reported as rolled back, and have not served since."""
         self._put_aside: set[tuple[int, int]] = set()
         """The servers, each with the last zxid that it has delivered, whose data are put aside."""
         self._clocks_agree_ms = 0
@@ -116,6 +118,7 @@ class Guarantees:
     def accuses(self, node: Node, sid: int) -> None:
         """A server takes the disk of `sid` for an old one."""
         self.group.count("old disks found")
+        self.accused.add(sid)
         is_old = any(disk.is_old for owner, disk in self.group.volumes() if owner == sid)
         self._demand(is_old, "accused", f"{node.sid} takes the intact disk of {sid} for old")
 

@@ -293,6 +293,7 @@ class Node:
         elif isinstance(output, o.Serving):
             self.serving, self.epoch = True, output.epoch
             self.disk.doubts, self.disk.is_old = None, False
+            group.guarantees.accused.discard(self.sid)
             self.front.serves(output)
             group.served(self, output)
         elif isinstance(output, o.Committed):
