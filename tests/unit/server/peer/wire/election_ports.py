@@ -6,7 +6,7 @@ import asyncio
 import random
 from typing import Any
 
-from net_support import LOCAL
+from net_support import LOCAL, until
 
 from tests.harness.servers import free_port
 from zkd.base.jute.codec import Malformed
@@ -40,7 +40,8 @@ class Group:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        for sid in list(self.nets):
+        # The servers that dial stop first: asyncio warns of a socket that it accepts during a stop.
+        for sid in sorted(self.nets, reverse=True):
             await self.stop(sid)
 
     async def start(self, sid: int, **more: Any) -> ElectionNet:
@@ -52,6 +53,16 @@ class Group:
         )
         await made.start()
         return made
+
+    async def connect(self, lower: int, higher: int) -> None:
+        """Open a connection that lasts.
+
+        The server with the higher ID opens it. The other server would announce itself until it is
+        connected, and an announcement that arrives late replaces the connection.
+        """
+        self.nets[higher]._connect(self.nets[higher]._peer(lower))
+        await until(lambda: self.nets[lower].connected_at(higher))
+        await until(lambda: self.nets[higher].connected_at(lower))
 
     async def stop(self, sid: int) -> None:
         await self.nets.pop(sid).close()

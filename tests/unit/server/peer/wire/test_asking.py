@@ -58,6 +58,7 @@ def test_questions_leave_the_connection_of_the_election_alone(on_loop: OnLoop) -
     async def work() -> None:
         async with Group() as group:
             line, member = await pair(group, security=security(b"password"))
+            await group.connect(1, 2)
             group.nets[1].send(2, VOTE)
             await until(lambda: group.events[2].of(1))
             since = group.nets[2].connected_at(1)

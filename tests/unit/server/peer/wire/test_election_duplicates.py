@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import re
 from collections.abc import AsyncIterator
@@ -46,6 +47,8 @@ async def connected(group: Group) -> None:
     """All servers of the group have talked to each other."""
     for sid in group.members:
         await group.start(sid)
+    for lower, higher in itertools.combinations(sorted(group.members), 2):
+        await group.connect(lower, higher)
     for sid, own in group.nets.items():
         for other in group.members:
             own.send(other, b"vote of %d" % sid)

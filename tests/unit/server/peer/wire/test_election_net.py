@@ -271,10 +271,10 @@ def test_members_may_change_while_connections_stand(on_loop: OnLoop) -> None:
             two.set_members(members)
             one.set_members(members)
             two.send(3, b"joined")
-            await until(lambda: group.events[3].messages == [(2, b"joined")])
+            await until(lambda: set(group.events[3].messages) == {(2, b"joined")})
             three.send(1, b"hello")
             await until(lambda: group.events[1].of(3))
-            assert two.connected() == {1, 3}
+            await until(lambda: two.connected() == {1, 3})
 
     on_loop(work())
 

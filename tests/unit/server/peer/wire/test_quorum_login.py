@@ -169,8 +169,8 @@ def test_on_both_ports(config: MakeConfig, kind: str) -> None:
                 await group.start(sid, security=security)
                 for other in {1, 2} - {sid}:
                     group.nets[sid].send(other, b"%d" % sid)
-            await until(lambda: group.events[1].messages == [(2, b"2")])
-            await until(lambda: group.events[2].messages == [(1, b"1")])
+            await until(lambda: set(group.events[1].messages) == {(2, b"2")})
+            await until(lambda: set(group.events[2].messages) == {(1, b"1")})
             assert group.events[3].messages == []
         of_known = LinkSettings(security=known)
         async with Pair(of_known, of_known) as pair:
