@@ -113,6 +113,7 @@ def ask_everything(servers: Guarded, owner: Session) -> None:
             list(threads.map(ask, some))
 
 
+@pytest.mark.alone  # the exporters wait for their lookups during a part of the stop's time limit
 def test_a_server_whose_back_ends_have_names_serves(tmp_path, environment) -> None:
     kind = Kind("digest", PLAIN | ALL_WORDS | NAMED_BACK_ENDS)
     with serving(kind, tmp_path, environment) as servers, servers.owner() as owner:
