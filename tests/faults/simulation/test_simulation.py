@@ -106,6 +106,12 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
 
 
 @pytest.mark.suite("faults")
+@pytest.mark.parametrize("seed", [203110, 203631, 953253])
+def test_a_recovery_ends_the_stall_after_an_undetected_rollback(seed: int) -> None:
+    assert run(seed).failure is None
+
+
+@pytest.mark.suite("faults")
 def test_some_servers_or_all_use_heartbeats() -> None:
     counts: Counter[str] = Counter()
     for seed in range(BEATING, BEATING + 10):

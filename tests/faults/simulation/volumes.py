@@ -41,8 +41,8 @@ class Volumes:
         self.group = group
         self.dice = group.random
         self.clients = clients
-        self.rolled_back = False
-        """A server has got an old volume of the present timeline, which may go unnoticed."""
+        self.rolled_back: set[int] = set()
+        """The server that has got an old volume of the present timeline, which may go unnoticed."""
         self.before_recovery: Membership | None = None
         """The members to which the ensemble is to grow again."""
         self._without = group.without
@@ -109,9 +109,10 @@ class Volumes:
         """Whether an old volume that was noticed too late has left most voters without a vote."""
         group, voters = self.group, self.group.checks.voters
         states = [node.peer.state for node in group.nodes.values() if node.peer is not None]
-        unfit = group.guarantees.servers_with_data_aside() | group.guarantees.accused
+        unfit = group.guarantees.servers_with_data_aside()
+        unfit |= group.guarantees.accused & self.rolled_back
         unfit |= {state.sid for state in states if state.rolled_back or not state.trusted}
-        return self.rolled_back and 2 * len(unfit.intersection(voters)) > len(voters)
+        return bool(self.rolled_back) and 2 * len(unfit.intersection(voters)) > len(voters)
 
     def empty_observers_that_are_ahead(self) -> None:
         """After an old volume a leader may use an epoch again. An observer that has more of that
@@ -257,7 +258,7 @@ class Volumes:
             if disk.is_old:
                 group.count("old volumes with witnesses")
             else:
-                self.rolled_back = True
+                self.rolled_back = {node.sid}
                 group.without |= ONE_HISTORY
             disk.committed = node.disk.committed
             self._exchange(node, disk, behind, "old volumes")
@@ -339,7 +340,7 @@ class Volumes:
         group.timeline += 1
         group.checks = Checks(group)
         group.checks.begin_with(history, members)
-        self.rolled_back, group.without = False, self._without
+        self.rolled_back, group.without = set(), self._without
         self._files = members
         for client in self.clients:
             client.restart()
