@@ -2,8 +2,8 @@
 
 More than half of the CPU time of a server's start goes into imports, and `make test` starts about
 a thousand servers. A forked server runs the same `zkd serve` with the same processes. A server gets
-a new interpreter if the test has changed the environment, which imports may read, or if
-tests/conftest.py has not allowed forking for the test.
+a new interpreter if the test has changed the environment, which imports may read, or has entered a
+network namespace. The same holds if tests/conftest.py has not allowed forking for the test.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([TEMPLATE])
 _lock = threading.Lock()
 """multiprocessing reads the exit status of a process from a pipe, which only one thread may do."""
-_usual: dict[str, str] | None = None
+_usual: tuple[dict[str, str], Path] | None = None
 _allowed = False
 
 
@@ -41,16 +41,18 @@ def allow(allowed: bool) -> None:
     global _usual, _allowed
     _allowed = allowed
     if _usual is None:
-        _usual = _read_early(os.environ)
+        _usual = _inherited(os.environ)
 
 
 def is_possible(environment: Mapping[str, str]) -> bool:
     """Whether a server with this environment may be forked now."""
-    return _allowed and _read_early(environment) == _usual
+    return _allowed and _inherited(environment) == _usual
 
 
-def _read_early(environment: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in environment.items() if name not in _READ_LATE}
+def _inherited(environment: Mapping[str, str]) -> tuple[dict[str, str], Path]:
+    """What a forked server cannot change: the variables of its imports, and its network."""
+    early = {name: value for name, value in environment.items() if name not in _READ_LATE}
+    return early, Path("/proc/thread-self/ns/net").readlink()
 
 
 def fork_throwaway_servers(patch: pytest.MonkeyPatch) -> None:
