@@ -204,6 +204,13 @@ def test_freed_space_is_lost_once_half_of_it_is_taken(after_a_pause, less, pause
     assert volume.holds_for(pause_s * (2 if after_a_pause and not less else 1))
 
 
+@pytest.mark.parametrize(("less", "pause_s"), [(0, PAUSE_S), (1, CALM_S)])
+def test_precious_files_count_as_freed_space(less, pause_s):
+    volume = Volume(spare=0, precious=RESERVE, written=RESERVE)
+    volume.deleted(grown=volume.first // 2 - less)
+    assert volume.holds_for(pause_s)
+
+
 def test_beside_another_programs_files_fast_writes_get_only_the_least_space():
     values = {"spare": 0, "precious": RESERVE, "written": RESERVE}
     (volume := idle()).deleted(grown=2 * NOISE, working=20 * MIB, **values)

@@ -24,9 +24,9 @@ AGAIN = 9
 
 class Leading(Hand):
     """Server 3 leads epoch 2 with all other members, which state `facts` beside their identity.
-    With None, they state nothing."""
+    With None, or if they are among `apache`, they state nothing."""
 
-    def __init__(self, members=None, settings=EARLY, facts=ASKS):
+    def __init__(self, members=None, settings=EARLY, facts=ASKS, apache=()):
         members = members or membership(3)
         known = {"members": members, "settings": settings, "identity": FINAL}
         super().__init__(3, rows("1:1-2"), accepted=1, current=1, **known)
@@ -34,16 +34,16 @@ class Leading(Hand):
         self.lead()
         others = sorted(set(members.servers) - {3})
         for sid in others:
-            self.introduce(sid, sid, facts, accepted=1)
+            self.introduce(sid, sid, None if sid in apache else facts, accepted=1)
         for packet in (ack_epoch(OLD + 2, 1), bare(Kind.ACK, NEW)):
             self.disk()
             for sid in others:
                 self.packets(sid, packet)
         assert self.peer.serving
 
-    def introduce(self, conn, sid, facts, accepted=2):
+    def introduce(self, conn, sid, facts, accepted=2, *, observes=False):
         stated = b"" if facts is None else json.dumps(FINAL.fields() | facts).encode()
-        observes = sid in self.peer.state.committed_verifier.observers
+        observes = observes or sid in self.peer.state.committed_verifier.observers
         kind = Kind.OBSERVER_INFO if observes else Kind.FOLLOWER_INFO
         self.feed(i.Accepted(conn))
         self.packets(conn, (kind, accepted << 32, LearnerInfo(sid, identity=stated).encode(), None))
@@ -103,6 +103,12 @@ def test_both_servers_must_want_early_commits(changes):
     assert commits(leader.acknowledge(1, 1)) == {1: [1], 2: [1]}
 
 
+def test_a_follower_without_early_commits_neither_hinders_nor_awaits_those_of_another():
+    leader = Leading(apache={1})
+    assert commits(leader.log_proposals()) == {2: [1]}
+    assert sent(leader.come_back(1, NEW + 1), AGAIN)[0] == (Kind.TRUNC, OLD + 2)
+
+
 @pytest.mark.parametrize(
     ("sid", "settings", "asks"), [(1, EARLY, True), (1, SETTINGS, None), (4, EARLY, None)]
 )
@@ -132,6 +138,14 @@ def test_a_follower_gets_no_early_commit_before_it_is_up_to_date():
     leader.come_back(1, OLD + 2)
     assert commits(leader.log_proposals()) == {2: [1]}
     assert commits(leader.acknowledge(2, 1)) == {AGAIN: [1]}
+
+
+def test_a_voter_that_comes_as_an_observer_gets_no_early_commit():
+    leader = Leading()
+    leader.feed(i.Disconnected(1)), leader.introduce(AGAIN, 1, ASKS, observes=True)
+    outputs = leader.packets(AGAIN, ack_epoch(OLD + 2, -1), bare(Kind.ACK, NEW))
+    assert sent(outputs, AGAIN)[-1] == (Kind.UP_TO_DATE, -1)
+    assert commits(leader.log_proposals()) == {2: [1]}
 
 
 def test_a_pending_reconfiguration_suspends_early_commits():
@@ -189,6 +203,13 @@ def test_an_observer_that_a_follower_has_fed_is_not_truncated(last, refused):
     leader = Leading(membership(3, 1))
     leader.log_proposals(2), leader.acknowledge(1, 1)
     assert is_refused(leader.come_back(4, NEW + last)) is refused
+
+
+def test_an_observer_waits_for_the_latest_early_commit_of_any_follower():
+    leader = Leading(membership(3, 1))
+    leader.log_proposals(), leader.acknowledge(1, 1), leader.feed(i.Disconnected(1))
+    assert commits(leader.log_proposals()) == {2: [2]}
+    assert is_refused(leader.come_back(4, NEW + 2))
 
 
 def test_a_former_follower_that_observes_loses_proposals_that_were_not_committed_early():

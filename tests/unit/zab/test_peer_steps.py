@@ -306,6 +306,7 @@ def test_a_notification_has_the_identity_and_the_mark_of_its_recipient():
         ({"sound": False}, {"leader": NOBODY}),
         (ZKD | {"heartbeat_timeout_ms": 1}, {"identity": FINAL, "roll_call": True}),
         (MARKED, {"identity": FINAL, "mark": OLD + 1}),
+        (ZKD | {"election": ElectionSettings(founds=True)}, {"identity": FINAL, "founds": True}),
     ]:
         said = replace(Notification(LOOKING, 1, LAST, 1, 1, MEMBERS.text()), **fields)
         assert Peer(**changes).first == [o.Notify(2, said), o.Notify(3, replace(said, mark=0))]

@@ -116,6 +116,7 @@ class Additions:
 
     def __init__(self):
         self.unanswered, self.trusted, self.unelectable, self.counted = set(), set(), set(), []
+        self.unfollowed = set()
 
     def may_answer(self, sid):
         return sid not in self.unanswered
@@ -127,7 +128,7 @@ class Additions:
         return proposal.leader not in self.unelectable
 
     def may_follow(self, vote):
-        return True
+        return vote.leader not in self.unfollowed
 
     def trusts_leader(self, sid):
         return sid in self.trusted
@@ -204,6 +205,13 @@ def test_a_server_joins_a_leader_of_its_round_with_the_servers_that_follow_it():
     assert decided == Decided(Vote(3, 0, 1, 1), FOLLOWING, frozenset({2, 3}))
 
 
+def test_a_server_does_not_join_a_barred_leader_that_has_a_quorum():
+    fle, additions, _ = election()
+    additions.unfollowed = {3}
+    fle.received(2, settled(FOLLOWING, 3), 0)
+    assert fle.received(3, settled(LEADING, 3), 0) == []
+
+
 @pytest.mark.parametrize(("oracle", "trusted"), [(None, {2}), ("0", set()), ("1", set())])
 def test_a_leader_without_a_quorum_is_followed_by_trust_or_by_the_oracles_refusal(oracle, trusted):
     fle, additions, _ = election(membership=members((1, 2)), oracle=oracle, candidate=False)
@@ -239,6 +247,15 @@ def test_the_final_wait_is_neither_restarted_nor_begun_by_a_recount():
     additions.unelectable = set()
     fle.recount()
     assert fle.finalizing is False
+
+
+def test_without_an_oracle_a_quorum_at_the_end_of_a_poll_does_not_skip_the_final_wait():
+    fle, additions, _ = election()
+    additions.unelectable = {1}
+    fle.received(2, looking(1, 5, epoch=2), 0)
+    additions.unelectable = set()
+    fle.time_out(1000, True), fle.check_quorum(1000)
+    assert (fle.state, fle.finalizing, fle.deadline_ms) == (LOOKING, True, 1200)
 
 
 def test_a_poll_ends_with_a_decision_if_the_oracle_has_changed():
