@@ -41,6 +41,7 @@ from zkd.zab.settings import ElectionSettings
 BRIEF, FINALIZE, POLL, FOUNDING = 20, 150, 200, 1000
 SETTINGS = ElectionSettings(POLL, 60_000, FINALIZE, BRIEF, True, FOUNDING)
 PLAIN = replace(SETTINGS, brief_ms=None)
+JOINS = replace(SETTINGS, joins=True)
 SEVEN, OBSERVED = members(range(1, 8)), members((2, 3, 4, 5, 6), (1,))
 EMPTY = {"zxid": 0, "epoch": 0, "empty": True}
 
@@ -338,6 +339,21 @@ def test_founding_ends_with_any_voters_later_round():
     voter = Voting(**EMPTY)
     voter.hear(2, looking(3), None), voter.hear(2, looking(2, 0, 2), None)
     assert (voter.election.round, voter.election.favorite) == (2, 2)
+
+
+@pytest.mark.parametrize(("founder", "favorite"), [(None, None), (2, 2), (4, None)])
+def test_a_joining_voter_founds_only_with_a_voter_that_was_told_to(founder, favorite):
+    voter = Voting(members((1, 2, 3), (4,)), settings=JOINS, **EMPTY)
+    for sid in (4, 2):
+        voter.hear(sid, replace(looking(2), founds=sid == founder), NO_ID)
+    assert voter.election.favorite == favorite
+
+
+@pytest.mark.parametrize(("epoch", "result"), [(0, None), (1, (3, FOLLOWING))])
+def test_a_joining_voter_follows_a_new_ensemble_once_that_has_an_epoch(epoch, result):
+    voter = Voting(settings=JOINS, **EMPTY)
+    voter.hear(2, settled(FOLLOWING, 3, epoch=epoch))
+    assert decided(voter.hear(3, settled(LEADING, 3, epoch=epoch))) == result
 
 
 # ---- cut-off voters
