@@ -56,9 +56,14 @@ def states_at(timeline: Timeline, time_ms: float) -> Iterator[TimedState]:
     runs = timeline.runs()
     for span in timeline.spans():
         within = [run for run in runs if span.first < run.last <= span.last]
-        covers = span.first_ms <= time_ms <= max([span.last_ms, *(run.last_ms for run in within)])
+        covers = span.first_ms <= time_ms <= _end_ms(span, within)
         if covers and (state := _state_in(timeline, span, within, time_ms)):
             yield state
+
+
+def _end_ms(span: ZxidSpan, runs: Sequence[ZxidSpan]) -> int:
+    """Return the latest time of a span's end and of some of its runs."""
+    return max([span.last_ms, *(run.last_ms for run in runs)])
 
 
 def _state_in(
@@ -69,6 +74,8 @@ def _state_in(
     for number in range(len(runs) - 1, 0, -1):
         if runs[number - 1].last_ms > wrong_ms and runs[number].first_ms <= time_ms:
             zxid, runs = runs[number].first, runs[number:]
+            if time_ms > _end_ms(span, runs):
+                return None  # only the wrong times reach so far
             break
     for run in runs:
         if max(run.first_ms, run.last_ms) > time_ms:
@@ -145,8 +152,12 @@ def _marks(timeline: Timeline, state: TimedState) -> Iterator[tuple[int, TimeMar
             yield run.first + 1, TimeMark(timeline, run.first + 1, run.first_ms), True
             yield run.last, TimeMark(timeline, run.last, run.last_ms), True
     floor = floor_of(timeline)
+    # An empty tree may have the time of the first transaction, long before a recovery.
+    beginnings = {run.first_ms for run in timeline.runs() if run.first == 0}
     for snapshot in timeline.snapshots:
-        yield max(snapshot.zxid, floor), TimeMark(timeline, snapshot.zxid, snapshot.time_ms), False
+        if snapshot.zxid or snapshot.time_ms not in beginnings:
+            mark = TimeMark(timeline, snapshot.zxid, snapshot.time_ms)
+            yield max(snapshot.zxid, floor), mark, False
     zxid, time_ms = timeline.quiet_until()
     if time_ms:
         was_replaced = max(zxid, floor) < floor_of(state.timeline) <= state.place

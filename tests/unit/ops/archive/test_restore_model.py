@@ -287,7 +287,10 @@ def run(seed: int, directory: Path, clock: Clock) -> Counter[str]:
     return counts
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(in_suite("faults", seed) for seed in range(2, 6))])
+# 81: a recovered server's log begins with the empty tree. 367: a restore follows a corrected clock.
+@pytest.mark.parametrize(
+    "seed", [0, 1, 81, 367, *(in_suite("faults", seed) for seed in range(2, 6))]
+)
 def test_a_restore_gives_the_right_tree_or_refuses(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
