@@ -134,7 +134,7 @@ def _waits_for(core: QuorumPeer) -> Reason:
             "rolled_back",
             f"server {_numbers(old)} has lost acknowledged writes, as on a rolled-back volume, and "
             "does not vote while an absent server may have them. Start server "
-            f"{_numbers(awaited)}. If its data is lost, stop all servers and run "
+            f"{_numbers(awaited)}. If its data is lost or was put aside, stop all servers and run "
             "`zkd ensemble recover` on the server with the highest zxid",
         )
     if awaited:
