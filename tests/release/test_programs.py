@@ -58,7 +58,7 @@ PARTS = {
         "project.installs.pythons .venv/conda-3.14/bin/python",
     ],
     "mutations": [f"mutations {area} --jobs {CORES}" for area in AREAS],
-    "soak": ["faults.soak --minutes 57 --python .venv/soak-3.12/bin/python"],
+    "soak": ["faults.soak --python .venv/soak-3.12/bin/python"],
 }
 
 
