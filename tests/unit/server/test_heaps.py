@@ -10,8 +10,11 @@ pytestmark = pytest.mark.system
 MEASURED = """
 from pathlib import Path
 
+def anonymous_kb():
+    return int(Path("/proc/self/smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
+
 def anonymous_mb():
-    return int(Path("/proc/self/smaps_rollup").read_text().split("Anonymous:")[1].split()[0]) >> 10
+    return anonymous_kb() >> 10
 
 def leave_a_hole(blocks):
     task = [b"x" * size for size in [4000] * blocks]
@@ -57,6 +60,28 @@ if "collect" in sys.argv[1]:
     gc.collect()
 return_free_memory()
 print(anonymous_mb() - before)
+"""
+MANY_TASKS = """
+import json, random, sys
+from zkd.base.system.heap import free_scattered_objects, keep_objects_in_heap, return_free_memory
+from zkd.server.admin.console.samples import FIELDS, MINUTE_MS, SampleStore
+
+keep_objects_in_heap()
+store, numbers = SampleStore(), random.Random(1)
+for minute in range(120):
+    task = [(str(number), number * 1000) for number in range(20_000)]
+    numbers.shuffle(task)
+    del task[10_000:]
+    if sys.argv[1] == "samples":
+        store.record(minute * MINUTE_MS, {name: numbers.random() for name in FIELDS})
+    else:
+        decoders = [json.JSONDecoder() for _ in range(10)]  # each looks up names that it has made
+        del decoders
+    del task
+    free_scattered_objects()
+    return_free_memory()
+    if minute in (1, 119):
+        print(anonymous_kb())
 """
 MAIN_LOOP = """
 import socket, sys
@@ -122,6 +147,12 @@ def test_a_few_lasting_objects_do_not_keep_the_memory_of_a_task() -> None:
         printed_by(SMALL_OBJECTS, rules)[0] for rules in ("heap, collect", "heap", "collect")
     )
     assert both < 3 < min(heap, collected)
+
+
+@pytest.mark.parametrize("remains", ["samples", "names"])
+def test_the_remains_of_many_tasks_hold_no_pages(remains: str) -> None:
+    before_kb, after_kb = printed_by(MANY_TASKS, remains)
+    assert after_kb - before_kb < 400
 
 
 def test_large_blocks_are_reused_only_within_a_task() -> None:

@@ -1,8 +1,10 @@
-"""The settings of glibc's heap. With another C library these functions do nothing."""
+"""The settings of glibc's heap. With another C library the settings have no effect."""
 
 from __future__ import annotations
 
 import ctypes
+import gc
+import sys
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of mallopt(3)."""
@@ -83,6 +85,14 @@ def keep_objects_in_heap() -> None:
     mixed.malloc, mixed.calloc = raw.malloc, raw.calloc
     for domain in (PYMEM_DOMAIN_MEM, PYMEM_DOMAIN_OBJ):
         api.PyMem_SetAllocator(domain, ctypes.byref(mixed))
+
+
+def free_scattered_objects() -> None:
+    """Free what Python keeps of finished tasks: garbage cycles, its lists of free objects, and the
+    names in its cache of attribute lookups. Each of these objects can hold a page of the heap."""
+    clear_caches = getattr(sys, "_clear_internal_caches", None)  # since Python 3.13
+    (clear_caches or sys._clear_type_cache)()
+    gc.collect()
 
 
 def return_free_memory() -> None:

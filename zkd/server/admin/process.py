@@ -13,7 +13,6 @@ work grows with the writes have a low priority: what is left of the machine is e
 
 from __future__ import annotations
 
-import gc
 import os
 import threading
 import time
@@ -26,6 +25,7 @@ import zmq
 
 from zkd.base.bus import messages
 from zkd.base.bus.queries import AskMembers, Query, Reply, Statistics, unpack
+from zkd.base.system.heap import free_scattered_objects
 from zkd.base.system.priority import in_background
 from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
@@ -59,8 +59,7 @@ LOG_S: Final = 0.1
 WAIT_S: Final = 0.5
 """The longest wait of the main loop."""
 COLLECT_EVERY_S: Final = 10.0
-"""The interval of full garbage collections. Only they empty Python's lists of free objects, which
-are scattered over the memory of the last large task, and Python postpones them without a limit."""
+"""The interval of full garbage collections, which Python itself postpones without a limit."""
 FOLDER: Final = "observers"
 """The subdirectory of dataDir with the observers' cursors."""
 
@@ -153,7 +152,7 @@ class Admin:
                     os.eventfd_read(wake)
             if began - collected >= COLLECT_EVERY_S:
                 collected = began
-                gc.collect()
+                free_scattered_objects()
             # Except for a busy history, the tasks of this process are large, short and rare.
             child.trim_interval_s = TRIM_INTERVAL_S if self.recorder.is_busy() else ALIVE_INTERVAL_S
             child.alive()

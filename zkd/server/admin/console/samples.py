@@ -8,11 +8,11 @@ dropped.
 from __future__ import annotations
 
 import json
+import marshal
 import os
 import shutil
 import statistics
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -36,6 +36,8 @@ PEAKS_MAX: Final = DAY_MINUTES + 360
 """A gap divides its minute, so a day can have more peaks than minutes."""
 GAP_MS: Final = 15_000
 """Nothing is known about the time between two samples that are further apart."""
+ROW_BYTES: Final = 16 * (len(FIELDS) + 2)
+"""The room for a sample in memory. `marshal` needs at most 15 bytes for a number of 64 bits."""
 
 
 class ChartSample(NamedTuple):
@@ -51,14 +53,40 @@ class ChartSample(NamedTuple):
         return {"time_ms": self.time_ms, "after_gap": self.after_gap, **named}
 
 
+class _SampleRows:
+    """The last `most` samples, in one block of memory. As separate objects, their numbers would be
+    scattered over the heap, and each could keep a page from being returned to the kernel."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._rows = bytearray()
+
+    def __iter__(self) -> Iterator[ChartSample]:
+        return map(self._at, range(0, len(self._rows), ROW_BYTES))
+
+    def newest(self) -> ChartSample | None:
+        return self._at(len(self._rows) - ROW_BYTES) if self._rows else None
+
+    def append(self, sample: ChartSample) -> None:
+        self._rows += marshal.dumps(tuple(sample)).ljust(ROW_BYTES)
+        del self._rows[: -self._most * ROW_BYTES]
+
+    def drop_since(self, time_ms: int) -> None:
+        while (newest := self.newest()) and newest.time_ms >= time_ms:
+            del self._rows[-ROW_BYTES:]
+
+    def _at(self, start: int) -> ChartSample:
+        return ChartSample(*marshal.loads(self._rows[start : start + ROW_BYTES]))
+
+
 class SampleStore:
     """Samples in the order of their times. The store is limited by number and not by age, so a
     clock that is wrong for a moment does not empty it. It is for one thread at a time."""
 
     def __init__(self, earlier: Iterable[ChartSample] = ()) -> None:
         """`earlier`: the samples of earlier runs of the server."""
-        self._recent: deque[ChartSample] = deque(maxlen=RECENT_MAX)
-        self._peaks: deque[ChartSample] = deque(maxlen=PEAKS_MAX)
+        self._recent = _SampleRows(RECENT_MAX)
+        self._peaks = _SampleRows(PEAKS_MAX)
         self._last_ms: int | None = None
         """The time of the last measurement in this run."""
         for sample in earlier:
@@ -85,12 +113,11 @@ class SampleStore:
 
     def _add(self, sample: ChartSample) -> None:
         for samples in (self._recent, self._peaks):
-            while samples and samples[-1].time_ms >= sample.time_ms:  # the clock was set back
-                samples.pop()
+            samples.drop_since(sample.time_ms)  # the clock may have been set back
         self._recent.append(sample)
-        minute = self._peaks[-1].time_ms // MINUTE_MS if self._peaks else None
-        if not sample.after_gap and sample.time_ms // MINUTE_MS == minute:
-            before = self._peaks.pop()
+        before, minute = self._peaks.newest(), sample.time_ms // MINUTE_MS
+        if before and not sample.after_gap and before.time_ms // MINUTE_MS == minute:
+            self._peaks.drop_since(before.time_ms)
             highest = tuple(map(_higher, before.values, sample.values))
             sample = ChartSample(sample.time_ms, before.after_gap, highest)
         self._peaks.append(sample)
