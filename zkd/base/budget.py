@@ -63,7 +63,7 @@ FORWARDED: Final = Bound(8, 1024 * MIB)
 UNCOMMITTED: Final = Bound(8, 2000 * MIB)
 """The proposals whose commit a serving learner awaits. The learner synchronizes again. Only a
 leader that runs Apache ZooKeeper, or has a larger budget, proposes this much."""
-CATCH_UP: Final = Bound(16, 64 * MIB)
+CATCH_UP: Final = Bound(16, 1024 * MIB)
 """The transactions of a DIFF, and those that arrive during a replay. They are only logged, and
 storage reads them from the log later."""
 AFTER_SNAPSHOT: Final = Bound(1, 2 * MIB)
