@@ -20,7 +20,7 @@ from zkd.ops.local.tenants import tenants_in
 from zkd.ops.reasons import reason_fields
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.history import Recorder
-from zkd.server.admin.own_views import OwnViews, fullest_disk, readable_events
+from zkd.server.admin.own_views import OwnViews, fullest_disk
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
@@ -51,7 +51,7 @@ class MemberState:
 
 def contacts(state: MemberState, _: Any) -> dict[str, Any]:
     """When this server has lost its leader and the other members."""
-    return contacts_in(readable_events(state.config), int(time.time() * 1000)).as_object()
+    return contacts_in(state.views.timeline.get(0.0), int(time.time() * 1000)).as_object()
 
 
 def tenants(state: MemberState, _: Any) -> dict[str, Any]:
@@ -67,7 +67,7 @@ def tenants(state: MemberState, _: Any) -> dict[str, Any]:
 def backups(state: MemberState, _: Any) -> dict[str, Any]:
     """The backups, the snapshots and the history of this server."""
     report, now_ms = summary(state.config), int(time.time() * 1000)
-    events = readable_events(state.config)
+    events = state.views.timeline.get(0.0)
     failures = [event.time_ms for event in events if event.event == "snapshot.failed"]
     newest_ms = report["snapshots"]["newest_ms"] or 0
     report["snapshots"]["failed_ms"] = max((ms for ms in failures if ms > newest_ms), default=None)
@@ -93,7 +93,7 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         answers = state.queries.wait(Statistics(["metrics"])).by_name
         metrics = merge(answer.get("metrics", {}) for answer in answers.values())
         gathered = Gathered.of(answers, config.frontends)
-        seen = read_symptoms(gathered, metrics, readable_events(config), config.data_dir)
+        seen = read_symptoms(gathered, metrics, state.views.timeline.get(0.0), config.data_dir)
         report |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
         report["problems"] = list(map(asdict, problems(seen)))
     elif isinstance(arguments, dict) and arguments.get("role"):

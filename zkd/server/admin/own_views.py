@@ -58,7 +58,8 @@ class OwnViews:
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)
-        self._events = Cached(lambda: readable_events(config))
+        self.timeline = Cached(lambda: _readable_events(config))
+        """The events of this server. They take several megabytes, so all readers share them."""
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -183,7 +184,7 @@ class OwnViews:
         until_ms, limit = asked["until_ms"], asked["limit"]
         events = [
             event
-            for event in self._events.get(EVENTS_EVERY_S)
+            for event in self.timeline.get(EVENTS_EVERY_S)
             if event.until_ms >= asked["since_ms"]
             and (until_ms is None or event.time_ms <= until_ms)
         ]
@@ -205,7 +206,7 @@ def fullest_disk(config: Config) -> dict[str, int | None]:
     return {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
 
 
-def readable_events(config: Config) -> list[TimelineEvent]:
+def _readable_events(config: Config) -> list[TimelineEvent]:
     """Return the server's events; none if their file cannot be read."""
     try:
         return read_events(config.data_dir)

@@ -15,3 +15,17 @@ def test_a_result_is_dropped_when_it_is_too_old_for_every_caller(monkeypatch):
     dropped = weakref.ref(short.get(0))
     until(lambda: dropped() is None)
     assert long.get(3600) is kept
+
+
+def test_an_old_result_is_freed_before_the_next_is_made():
+    results = []
+
+    def make():
+        assert not any(result() is not None for result in results)
+        results.append(weakref.ref(made := set()))
+        return made
+
+    shared = cached.Cached(make)
+    shared.get(0)
+    shared.get(0)
+    assert len(results) == 2

@@ -29,6 +29,7 @@ class Cached(Generic[T]):
         """The last result if it is younger than `age_max_s`, otherwise a new one."""
         with self._lock:
             if self._last is None or time.monotonic() - self._last[0] >= age_max_s:
+                self._last = None  # so that the new result can take its memory
                 began, value = time.monotonic(), self._make()
                 self.took_s = time.monotonic() - began
                 self._last = time.monotonic(), value

@@ -58,7 +58,8 @@ def overview(call: Call) -> Json:
     samples = console.monitor.samples(minutes=1)
     rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
     absent = [card for card in members if is_absent(card) or card["role"] == "read-only"]
-    events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
+    age_max_s = OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S
+    events = console.site.views.timeline.get(age_max_s)
     if absent and call.config.distributed:
         own = {call.config.my_id or 0: contacts_in(events, now_ms)}
         _add_beginnings(absent, console.reports.contacts() | own)

@@ -18,7 +18,6 @@ from zkd.server.admin.console import scans, visibility
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import MemberProbes, Reports
-from zkd.server.admin.own_views import readable_events
 from zkd.server.admin.web.guesses import remember
 from zkd.server.admin.web.handlers import Site
 from zkd.storage.treefile.schema import join
@@ -46,7 +45,6 @@ class Console:
         self.reports = Reports(site.runtime_dir)
         self.cursors = Cursors[tuple[str, scans.Place]]()
         self.change_cursors = Cursors[Position]()
-        self.events = Cached(lambda: readable_events(site.config))
         self.subtrees = Cached(self._measure_subtrees)
         self.borders = Cached(self._find_borders)
         at_once = max(1, site.config.memory_budget // budget.SMALL_BUDGET)
