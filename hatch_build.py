@@ -110,6 +110,7 @@ zkd/server/peer/member/loading.py
 zkd/server/peer/member/pacing.py
 zkd/server/peer/member/process.py
 zkd/server/peer/member/read_only.py
+zkd/server/peer/member/replayed.py
 zkd/server/peer/member/service.py
 zkd/server/peer/member/sessions.py
 zkd/server/peer/metrics.py

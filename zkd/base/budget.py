@@ -66,6 +66,9 @@ leader that runs Apache ZooKeeper, or has a larger budget, proposes this much.""
 CATCH_UP: Final = Bound(16, 1024 * MIB)
 """The transactions of a DIFF, and those that arrive during a replay. They are only logged, and
 storage reads them from the log later."""
+REPLAYED: Final = Bound(64, 64 * MIB)
+"""The effects that the peer keeps for the front-ends until it serves. They are dropped, and each
+front-end replays the log itself."""
 AFTER_SNAPSHOT: Final = Bound(1, 2 * MIB)
 """The transactions that are to be installed with a leader's snapshot. They go to a file."""
 FRONTEND_LAG: Final = Bound(16, 128 * MIB)

@@ -211,6 +211,11 @@ class CommittedMessage(NamedTuple):
 # From the peer to a front-end.
 
 
+Replayed = tuple[int, int, int, list[bytes]]
+"""The generation of a tree file, two zxids, and the TXNS messages with all transactions above the
+first zxid and up to the second."""
+
+
 class BeginMessage(NamedTuple):
     """Lets a front-end start to serve clients. In an ensemble, the peer sends one for each role."""
 
@@ -228,6 +233,8 @@ class BeginMessage(NamedTuple):
     """Whether the front-end must close each connection that awaits a reply, as none will come."""
     pending: list[Txn]
     """The uncommitted transactions. They replace the ones that the front-end has not applied."""
+    replayed: Replayed | None = None
+    """What the peer has applied since it opened the tree file. It saves the front-end a replay."""
 
 
 class AnswersMessage(NamedTuple):

@@ -235,6 +235,7 @@ class FrontEndLinks:
         writes: int,
         alone: bool,
         forget: bool = False,
+        replayed: messages.Replayed | None = None,
     ) -> None:
         """Let a front-end serve until the monotonic time `until`, with the rule for writes
         `writes`. `pending` has the transactions after the zxid `committed`. `alone` is true on a
@@ -252,6 +253,7 @@ class FrontEndLinks:
                 writes,
                 forget,
                 pending,
+                replayed,
             )
         )
 

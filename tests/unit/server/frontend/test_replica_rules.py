@@ -155,6 +155,29 @@ def test_a_new_replica_begins_with_the_tree_file_and_the_log(begin) -> None:
         one.view.reader.close()
 
 
+@pytest.mark.parametrize(
+    ("generation", "after", "upto", "is_used"),
+    [(0, 0, 4, True), (0, 1, 3, True), (1, 0, 4, False), (0, 2, 4, False), (0, 0, 2, False)],
+)
+def test_the_peers_replay_replaces_the_log_if_it_has_all_that_the_file_lacks(
+    front, monkeypatch, generation, after, upto, is_used
+) -> None:
+    client, paths = front.client(), ("/file", "/second", "/third", "/uncommitted")
+    txns = []
+    for path in paths:
+        txns += front.peer.prepare([(client.connection.number, 0, *create(path))])[0]
+        front.peer.store(flush=path == "/file")
+    generation += front.frontend.replica.view.reader.generation
+    frames = [bus.txns_frame(0, 0, [txn]) for txn in txns[after:upto]]
+    read, reads, replica = LogReader.read, [], another(front)
+    monkeypatch.setattr(LogReader, "read", lambda *asked: reads.append(asked) or read(*asked))
+    replica.catch_up(3, (generation, after, upto, frames))
+    assert (replica.applied, not reads) == (3, is_used)
+    assert replica.view.unflushed("/")[""].keys() == {"", "second", "third"}
+    assert [replica.view.get(path).data.decode() for path in paths[:3]] == list(paths[:3])
+    replica.view.reader.close()
+
+
 def test_a_replay_fires_only_new_events_and_ends_sessions(front, monkeypatch) -> None:
     replica, watcher, leaving = front.frontend.replica, front.client(), front.client()
     front.peer.store(flush=True)

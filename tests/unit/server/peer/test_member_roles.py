@@ -19,6 +19,7 @@ from zkd.base.jute import codec, quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH, GATHER_MAX_S
+from zkd.server.peer.member.replayed import ReplayedTxns
 from zkd.server.peer.primary import SUBMIT_BYTES
 from zkd.server.peer.sessions import LearnerOwner
 from zkd.telemetry import logs
@@ -386,7 +387,7 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
 
 @pytest.mark.parametrize("clients_wait", [False, True])
 def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_path: Path) -> None:
-    """Without such clients, the front-ends read the committed part from the log."""
+    """Without such clients, the front-ends get the committed part as a replay."""
     for name in ("leader", "learner"):
         (tmp_path / name).mkdir()
     leader, member = Member(tmp_path / "leader"), Member(tmp_path / "learner")
@@ -410,6 +411,20 @@ def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_pat
     assert begin.committed == EPOCH + 2
     assert sent[bus.TermMessage].after == (0 if clients_wait else EPOCH + 2)
     assert [txn[ZXID] - EPOCH for txn in begin.pending] == ([1, 2, 3] if clients_wait else [3])
+    if not clients_wait:
+        generation, after, upto, frames = begin.replayed
+        assert (generation, after, upto) == (1, 0, EPOCH + 3)
+        assert [txn[ZXID] - EPOCH for txn in transactions(map(bus.decode, frames))] == [1, 2, 3]
+    assert member.service.replayed.take() is None
+
+
+def test_a_replay_beyond_its_bound_is_dropped_whole() -> None:
+    replayed = ReplayedTxns(10)
+    for sizes, expected in (((4, 6), (7, 20, 22, [bytes(4), bytes(6)])), ((4, 7, 1), None)):
+        replayed.start(7, 20)
+        for zxid, size in enumerate(sizes, 21):
+            replayed.add(zxid, bytes(size))
+        assert replayed.take() == expected
 
 
 # -- a role's end ------------------------------------------------------------------------------

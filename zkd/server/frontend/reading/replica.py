@@ -5,9 +5,11 @@ A watch event is queued before the change that it announces can be read.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
-from zkd.base.bus.messages import ConfiguredMessage
+from zkd.base.bus.messages import ConfiguredMessage, Replayed, Txn, decode
+from zkd.base.bus.txns import EFFECTS, ZXID
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.replaying import can_replay_again
@@ -177,8 +179,9 @@ class Replica:
         self.watches.add(client, path, kind)
         client.watching = True
 
-    def catch_up(self, zxid: int) -> None:
-        """Apply the committed transactions up to `zxid` from the tree file and the log.
+    def catch_up(self, zxid: int, replayed: Replayed | None = None) -> None:
+        """Apply the committed transactions up to `zxid` from the tree file and the log. The log is
+        not read if `replayed` has all transactions that the tree file lacks.
 
         If the tree file is beyond the applied zxid, the events in between are lost. Connections
         with watches are then closed, so that their clients get those events by setWatches.
@@ -188,14 +191,14 @@ class Replica:
         while True:
             reader = self.open_tree()
             try:
-                self._replay(reader, zxid)
+                self._replay(reader, zxid, replayed)
             except LOG_DAMAGE as error:
                 if not can_replay_again(self.config, reader.zxid, error):
                     raise
             else:
                 return
 
-    def _replay(self, reader: TreeReader, zxid: int) -> None:
+    def _replay(self, reader: TreeReader, zxid: int, replayed: Replayed | None) -> None:
         applied = self.applied
         if not self.started:
             self.started = True
@@ -214,13 +217,11 @@ class Replica:
                 self._clients.close_watching()
             self.view.restart(reader)
         reader.prefetch_with(self.prefetcher)
-        state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:
             # A new tree may lack transactions that were applied here. Replay those in the log.
             zxid = max(zxid, min(self.applied, log.last()))
-            for at, body in log.read(reader.zxid, zxid):
-                effects = state.apply(body)
+            for at, effects in self._effects(reader, log, zxid, replayed):
                 if at > applied:
                     self.apply(at, effects)
                 else:
@@ -233,6 +234,23 @@ class Replica:
             log.close()
         self._applied.zxid = max(zxid, reader.zxid)
         self.view.applied = self.applied
+
+    def _effects(
+        self, reader: TreeReader, log: LogReader, zxid: int, replayed: Replayed | None
+    ) -> Iterator[tuple[int, list[fx.Effect]]]:
+        """Yield the zxid and the effects of each transaction from the tree file's to `zxid`."""
+        flushed = reader.zxid
+        generation, after, upto, frames = replayed or (-1, 0, 0, [])
+        if generation == reader.generation and after <= flushed and zxid <= upto:
+            for frame in frames:
+                txns: list[Txn] = decode(frame).txns
+                for txn in txns:
+                    if flushed < txn[ZXID] <= zxid:
+                        yield txn[ZXID], txn[EFFECTS]
+        else:
+            state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
+            for at, body in log.read(flushed, zxid):
+                yield at, state.apply(body)
 
     def take_configured(self, message: ConfiguredMessage) -> None:
         """Show the ensemble's configuration in /zookeeper/config."""

@@ -112,7 +112,7 @@ class FromPeer:
         self.txns.clear()
         before = self._replica.applied
         upto = after if after >= 0 else min(first - 1, committed)
-        self._replica.catch_up(upto)
+        self._replica.catch_up(upto, message.replayed)
         applied = self._replica.applied
         self.txns.extend(txn for txn in pending if txn[ZXID] > applied)
         announced = self._announced.get(incarnation, 0) if alone else 0

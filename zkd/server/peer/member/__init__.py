@@ -5,7 +5,7 @@ The Zab core (`zkd/zab`) decides who leads and what is committed, and does no I/
     process      creates the parts, and routes bus messages and the core's outputs to them
     driver       feeds inputs to the core, and executes its outputs
     lifecycle    begins and ends cores, and switches roles; with progress_file
-    disk         executes the core's writes through the storage process; with loading
+    disk         executes the core's writes through the storage process; with loading and replayed
     flow         slows down or disconnects other servers, to bound the memory
     network      executes its outputs for other servers: links, connector, ports, transfers
     service      runs the role (leader, learner, read_only), and delivers commits to front-ends

@@ -362,6 +362,7 @@ class Disk:
         self._storage.backlog.clear()
         self._validator.drop()
         self._service.held.replace([])
+        self._service.replayed.drop()
         self._service.prepared.clear()
 
     def _load_soon(self) -> None:
@@ -383,8 +384,8 @@ class Disk:
             return
         if self._loading is None:
             self._version_read = storage.tree_version
-            announced = self._service.announced
-            self._loading = TreeLoading(self._config, validator, announced, self.logged)
+            announced, replayed = self._service.announced, self._service.replayed
+            self._loading = TreeLoading(self._config, validator, replayed, announced, self.logged)
         loading = self._loading
         try:
             loading.work(monotonic() + SLICE_S)

@@ -7,7 +7,8 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from zkd.base import budget
-from zkd.base.bus.messages import Txn
+from zkd.base.bus.messages import Txn, txns_frame
+from zkd.base.bus.txns import ZXID, without_bodies
 from zkd.config.derived import unflushed_bytes
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
@@ -15,6 +16,7 @@ from zkd.tree.stat import data_length
 
 if TYPE_CHECKING:
     from zkd.config import Config
+    from zkd.server.peer.member.replayed import ReplayedTxns
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import TreeState
 
@@ -27,14 +29,24 @@ EFFECT_BYTES: Final = 400
 class TreeLoading:
     """A tree that is being loaded."""
 
-    def __init__(self, config: Config, validator: Validator, committed: int, upto: int) -> None:
-        """Prepare to replay the log up to zxid `upto`, and to keep the uncommitted transactions."""
+    def __init__(
+        self,
+        config: Config,
+        validator: Validator,
+        replayed: ReplayedTxns,
+        committed: int,
+        upto: int,
+    ) -> None:
+        """Prepare to replay the log up to zxid `upto`, and to keep the uncommitted transactions.
+        All transactions are also added to `replayed`."""
         self.took_s = 0.0
         self.held: list[Txn] = []
         self.held_bytes = 0
         self.is_done = False
         self.base = validator.open_tree()
         self.tree: TreeState = validator.state_over(self.base)
+        self._replayed = replayed
+        replayed.start(self.base.generation, self.base.zxid)
         self._log = LogReader(config.data_log_dir / LOG_NAME)
         self._rows: Iterator[tuple[int, bytes]] | None = None
         self._committed, self._upto = committed, upto
@@ -49,14 +61,16 @@ class TreeLoading:
         if self._rows is None:
             self._rows = self._log.read(self.base.zxid, self._upto)
         unclocked = 0
+        txns: list[Txn] = []
         for zxid, body in self._rows:
             applied = self.tree.process(body)
             if zxid < self.base.fuzzy_upto:
                 self.tree.digest_mismatches = 0  # the snapshot holds later changes too
             size = 2 * len(body) + EFFECT_BYTES * max(1, len(applied.effects))
+            txn: Txn = (zxid, 0, 0, 0, applied.err, body, applied.effects, applied.results)
+            txns.append(txn)
             if zxid > self._committed:
-                outcome = (applied.err, body, applied.effects, applied.results)
-                self.held.append((zxid, 0, 0, 0, *outcome))
+                self.held.append(txn)
                 self.held_bytes += size
             self._uncounted_bytes += len(body)
             unclocked += size
@@ -67,6 +81,8 @@ class TreeLoading:
         else:
             self._log.close()
             self.is_done = True
+        if txns and self._replayed.is_collecting:
+            self._replayed.add(txns[-1][ZXID], txns_frame(0, 0, without_bodies(txns)))
         self.took_s += monotonic() - began
 
     def is_too_large(self) -> bool:

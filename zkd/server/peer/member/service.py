@@ -13,13 +13,14 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base import failpoints
+from zkd.base import budget, failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
 from zkd.base.pieces import Encoded
 from zkd.config.derived import election_wait_s, in_progress_bytes, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.member.pacing import Pacing
+from zkd.server.peer.member.replayed import ReplayedTxns
 from zkd.server.peer.role import NOBODY, PeerRole
 from zkd.server.peer.sessions import FrontEndLink
 from zkd.server.peer.storage_link import HeldTxns
@@ -84,6 +85,7 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
+        self.replayed = ReplayedTxns(budget.REPLAYED.of(config.memory_budget))
         self._in_progress_max = in_progress_bytes(config)
         self.ration = 0
         """While writes are slowed for a follower, the `TxnBacklog.total` at which they wait."""
@@ -127,6 +129,7 @@ class ClientService:
         role = self.role
         assert role is not None
         role.begin()
+        replayed = self.replayed.take()
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
@@ -136,7 +139,7 @@ class ClientService:
             self.begun = True
             self._awaited_until = 0.0
             self._queued_after = self.held.last(self.announced)
-            self._begin(list(self._frontends.links.values()))
+            self._begin(list(self._frontends.links.values()), replayed)
             self.flush()
         role.resume()
 
@@ -193,7 +196,7 @@ class ClientService:
         elif living:
             self._await()
 
-    def _begin(self, links: list[FrontEndLink]) -> None:
+    def _begin(self, links: list[FrontEndLink], replayed: messages.Replayed | None = None) -> None:
         serving = self._serving
         pending = [txn for txn in self.held.txns() if txn[ZXID] <= self._queued_after]
         pending = [] if serving is None else without_bodies(pending)
@@ -209,7 +212,9 @@ class ClientService:
                 )
                 link.outbox.send(term)
             committed = max(self.announced, min(self.committed, self._queued_after))
-            self._frontends.begin(link, committed, pending, until=until, writes=writes, alone=False)
+            self._frontends.begin(
+                link, committed, pending, until=until, writes=writes, alone=False, replayed=replayed
+            )
 
     # -- grants --------------------------------------------------------------------------------
 
@@ -354,6 +359,8 @@ class ClientService:
         failpoints.hit("peer.after-storage")
         if self.begun:
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
+        else:
+            self.replayed.add(batch[-1][ZXID], frame)
 
     def flush(self) -> None:
         """Send new commits to the front-ends, and propose a batch that has waited for them."""
