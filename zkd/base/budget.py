@@ -66,7 +66,10 @@ leader that runs Apache ZooKeeper, or has a larger budget, proposes this much.""
 CATCH_UP: Final = Bound(16, 1024 * MIB)
 """The transactions of a DIFF, and those that arrive during a replay. They are only logged, and
 storage reads them from the log later."""
-REPLAYED: Final = Bound(64, 64 * MIB)
+RESUMED_DIFF: Final = Bound(16, 64 * MIB)
+"""The DIFF that is sent to front-ends whose clients wait for the next role. The front-ends read a
+longer one from the log."""
+REPLAYED: Final = Bound(64, 128 * MIB)
 """The effects that the peer keeps for the front-ends until it serves. They are dropped, and each
 front-end replays the log itself."""
 AFTER_SNAPSHOT: Final = Bound(1, 2 * MIB)

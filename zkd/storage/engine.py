@@ -61,7 +61,7 @@ LONG_REPLAY_TXNS = 10_000
 LONG_REPLAY_BYTES = 16 << 20
 REPLAY_DELAY_S = 10.0
 """How long a member postpones a long replay for the tree file, unless a flush is requested. The
-peer and the front-ends replay the same transactions meanwhile, and clients wait only for them."""
+peer replays the same transactions meanwhile, and clients wait only for that replay."""
 
 
 class Engine:

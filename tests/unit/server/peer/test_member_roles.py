@@ -13,6 +13,7 @@ from peer_support import FRONT_END, answers, transactions
 from tests.faults.zab.hand import ack_epoch, bare, new_leader
 from tests.harness import wire
 from tests.unit.server.peer.peer_support import Exactly
+from zkd.base import budget
 from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum
@@ -385,9 +386,11 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
 # -- a synchronization -------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("clients_wait", [False, True])
-def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_path: Path) -> None:
-    """Without such clients, the front-ends get the committed part as a replay."""
+@pytest.mark.parametrize(("clients_wait", "is_long"), [(False, False), (True, False), (True, True)])
+def test_a_short_diff_goes_to_frontends_whose_clients_wait(
+    clients_wait, is_long, tmp_path: Path
+) -> None:
+    """In other cases, the front-ends get the committed part as a replay."""
     for name in ("leader", "learner"):
         (tmp_path / name).mkdir()
     leader, member = Member(tmp_path / "leader"), Member(tmp_path / "learner")
@@ -398,6 +401,8 @@ def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_pat
     member.packets(*proposals, bare(Kind.COMMIT, EPOCH + 1), bare(Kind.COMMIT, EPOCH + 2))
     assert len(member.service.held) == 3
     member.stores()
+    if is_long:
+        member.parts.storage.backlog.add(EPOCH + 3, budget.RESUMED_DIFF.most)
     if clients_wait:
         member.service.take(member.roles.read_only())  # this role commits nothing
         member.service.end(keep=False)
@@ -409,8 +414,10 @@ def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_pat
     sent = {type(message): message for message in member.bus.take("frontend 1")}
     begin = sent[bus.BeginMessage]
     assert begin.committed == EPOCH + 2
-    assert sent[bus.TermMessage].after == (0 if clients_wait else EPOCH + 2)
-    assert [txn[ZXID] - EPOCH for txn in begin.pending] == ([1, 2, 3] if clients_wait else [3])
+    is_pending = clients_wait and not is_long
+    assert sent[bus.TermMessage].after == (0 if is_pending else EPOCH + 2)
+    assert [txn[ZXID] - EPOCH for txn in begin.pending] == ([1, 2, 3] if is_pending else [3])
+    assert not (is_pending and begin.replayed)
     if not clients_wait:
         generation, after, upto, frames = begin.replayed
         assert (generation, after, upto) == (1, 0, EPOCH + 3)

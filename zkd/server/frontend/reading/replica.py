@@ -240,17 +240,18 @@ class Replica:
     ) -> Iterator[tuple[int, list[fx.Effect]]]:
         """Yield the zxid and the effects of each transaction from the tree file's to `zxid`."""
         flushed = reader.zxid
-        generation, after, upto, frames = replayed or (-1, 0, 0, [])
-        if generation == reader.generation and after <= flushed and zxid <= upto:
-            for frame in frames:
-                txns: list[Txn] = decode(frame).txns
-                for txn in txns:
-                    if flushed < txn[ZXID] <= zxid:
-                        yield txn[ZXID], txn[EFFECTS]
-        else:
-            state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
-            for at, body in log.read(flushed, zxid):
-                yield at, state.apply(body)
+        if replayed is not None:
+            generation, after, upto, frames = replayed
+            if generation == reader.generation and after <= flushed and zxid <= upto:
+                for frame in frames:
+                    txns: list[Txn] = decode(frame).txns
+                    for txn in txns:
+                        if flushed < txn[ZXID] <= zxid:
+                            yield txn[ZXID], txn[EFFECTS]
+                return
+        state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
+        for at, body in log.read(flushed, zxid):
+            yield at, state.apply(body)
 
     def take_configured(self, message: ConfiguredMessage) -> None:
         """Show the ensemble's configuration in /zookeeper/config."""

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
-from zkd.config.derived import in_progress_bytes
+from zkd.config.derived import in_progress_bytes, unflushed_bytes
 from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.member.loading import TreeLoading
 from zkd.server.peer.validator import DIGEST_EVERY
@@ -75,7 +75,8 @@ class Disk:
         self._loop = loop
         self._config = config
         self._in_progress_max = in_progress_bytes(config)
-        self._catch_up_max = budget.CATCH_UP.of(config.memory_budget)
+        frontend_max = 2 * unflushed_bytes(config)  # the backlog counts a znode's data twice
+        self._catch_up_max = min(budget.CATCH_UP.of(config.memory_budget), frontend_max)
         self._driver = driver
         self._storage = storage
         self._validator = validator

@@ -87,7 +87,7 @@ class TreeLoading:
 
     def is_too_large(self) -> bool:
         """Return whether the transactions so far exceed their memory, here or in a front-end. A
-        front-end repeats this replay, and also keeps the data of the changed znodes."""
+        front-end applies them too, and also keeps the data of the changed znodes."""
         nodes = self.tree.nodes
         if self._uncounted_bytes > self._changes_max // 4:
             changed = nodes.changed().values()

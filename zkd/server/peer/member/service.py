@@ -85,7 +85,8 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
-        self.replayed = ReplayedTxns(budget.REPLAYED.of(config.memory_budget))
+        self.replayed = ReplayedTxns(budget.REPLAYED.of(config.memory_budget) // config.frontends)
+        self._resumed_max = budget.RESUMED_DIFF.of(config.memory_budget)
         self._in_progress_max = in_progress_bytes(config)
         self.ration = 0
         """While writes are slowed for a follower, the `TxnBacklog.total` at which they wait."""
@@ -133,8 +134,10 @@ class ClientService:
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
-        if not self.awaited:
-            self.flush()  # front-ends read from the disk what is committed
+        if self.awaited and self._storage.backlog.after(self.announced) <= self._resumed_max:
+            replayed = None  # the front-ends have a tree, and get the DIFF as pending transactions
+        else:
+            self.flush()  # what is committed comes from `replayed`, or from the disk
         if serves:
             self.begun = True
             self._awaited_until = 0.0
