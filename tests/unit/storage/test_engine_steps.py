@@ -359,7 +359,7 @@ def test_what_ends_the_delay_of_a_long_replay(server, end):
     engine.commit(2)
     server.write(1, 3 * MIB if end == "delay" else 0)
     assert not engine.is_congested()
-    engine.work(2.5 if end == "interval" else 3.5)
+    engine.work(2.5 if end == "interval" else 9.5)
     assert engine.tree.taken == 0
     if end == "request":
         assert engine.request_flush(60.0) == 2
@@ -370,7 +370,7 @@ def test_what_ends_the_delay_of_a_long_replay(server, end):
         server.next_tree(Model(), 1)
         engine.switch_generation(1, None, rows_of(server.txns()))
         engine.commit(2)
-    engine.work({"delay": 4.0, "interval": 3.0}.get(end, 0.0))
+    engine.work({"delay": 10.0, "interval": 3.0}.get(end, 0.0))
     assert engine.tree.taken == 2
     engine.commit(engine.durable)
     assert engine.request_flush(60.0) == (1 if end == "snapshot" else 2)
