@@ -173,9 +173,12 @@ def test_the_peers_replay_replaces_the_log_if_it_has_all_that_the_file_lacks(
     monkeypatch.setattr(LogReader, "read", lambda *asked: reads.append(asked) or read(*asked))
     replica.catch_up(3, (generation, after, upto, frames))
     assert (replica.applied, not reads) == (3, is_used)
+    (from_log := another(front)).catch_up(3)
+    assert replica.pinned_bytes == from_log.pinned_bytes
     assert replica.view.unflushed("/")[""].keys() == {"", "second", "third"}
     assert [replica.view.get(path).data.decode() for path in paths[:3]] == list(paths[:3])
-    replica.view.reader.close()
+    for one in (replica, from_log):
+        one.view.reader.close()
 
 
 def test_a_replay_fires_only_new_events_and_ends_sessions(front, monkeypatch) -> None:
