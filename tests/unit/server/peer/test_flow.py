@@ -9,11 +9,12 @@ from unittest.mock import Mock
 
 import pytest
 from member_support import Member
-from peer_support import FRONT_END, only
+from peer_support import FRONT_END, only, transactions
 
 from tests.faults.zab.hand import bare, leader_info, new_leader
 from tests.harness import wire
 from zkd.base.bus import messages as bus
+from zkd.base.bus.txns import ZXID
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, PacketDecoder
@@ -44,8 +45,8 @@ def row(number):
 class Small(Member):
     """A member with 256 MB, whose connection 1 is a link."""
 
-    def __init__(self, folder):
-        super().__init__(folder, **{"memory.budget": "256MB", "frontends": "1"})
+    def __init__(self, folder, frontends=1):
+        super().__init__(folder, **{"memory.budget": "256MB", "frontends": str(frontends)})
         parts, self.needed = self.parts, []
         self.network = Network(
             self.loop, self.config, Configurations(self.config, parts.log), self.driver,
@@ -152,6 +153,26 @@ def test_a_long_diff_is_only_logged_and_storage_applies_it_meanwhile(member):
     sent = member.bus.take("storage")
     assert only(bus.RowsMessage, sent)[-1][1:] == ([row(12)], b"")
     assert only(bus.CommittedMessage, sent)[-1].zxid == EPOCH + 12
+
+
+@pytest.mark.parametrize(("frontends", "fits"), [(1, True), (15, False)])
+def test_a_diff_must_fit_into_the_share_of_each_frontend(tmp_path, frontends, fits):
+    member = Small(tmp_path, frontends)
+    member.synchronize()
+    member.receives(range(1, 7))
+    assert member.disk.is_behind is not fits
+
+
+@pytest.mark.parametrize(("frontends", "expected"), [(1, [1, 2, 3]), (2, [])])
+def test_a_replay_is_kept_if_there_is_room_for_a_copy_per_frontend(tmp_path, frontends, expected):
+    member = Small(tmp_path, frontends)
+    member.logs(range(1, 4))
+    member.service.start_at(EPOCH + 3)
+    member.disk.begin(EPOCH + 3)
+    member.loop.run()
+    assert member.parts.validator.tree.zxid == EPOCH + 3
+    *_, frames = member.service.replayed.take() or ([],)
+    assert [txn[ZXID] - EPOCH for txn in transactions(map(bus.decode, frames))] == expected
 
 
 def test_the_diff_of_a_leader_that_may_have_no_quorum_is_not_final(member):
