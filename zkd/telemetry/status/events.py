@@ -135,9 +135,13 @@ _UNCLEAN: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class TimelineEvent:
-    """One notable event of a server, or a storm of `count` equal events."""
+    """One notable event of a server, or a storm of `count` equal events.
+
+    Only the parser changes an event. The class is not frozen, because a copy for each line of the
+    file would take most of the parser's time.
+    """
 
     time_ms: int
     """Unix time of the event, or of the first event of a storm."""
@@ -226,7 +230,9 @@ def _events_in(
         if entry.until_ms >= since_ms and (until_ms is None or entry.time_ms <= until_ms)
     )
     events = sorted(_join_storms(wanted) if joined else wanted, key=lambda entry: entry.time_ms)
-    return [replace(entry, text=_text(entry)) for entry in events]
+    for event in events:
+        event.text = _text(event)
+    return events
 
 
 def _entry(line: bytes) -> TimelineEvent | None:
@@ -252,9 +258,8 @@ def _mark_unclean_starts(entries: Iterable[TimelineEvent]) -> Iterator[TimelineE
     running = False
     for entry in entries:
         if entry.event == "server.ready" and running:
-            yield replace(entry, severity="warning", fields={**entry.fields, "unclean": True})
-        else:
-            yield entry
+            entry.severity, entry.fields = "warning", {**entry.fields, "unclean": True}
+        yield entry
         running = entry.event == "server.ready" or (running and entry.event != "server.stopped")
 
 
@@ -262,25 +267,24 @@ def _join_storms(entries: Iterable[TimelineEvent]) -> list[TimelineEvent]:
     """Join entries in the order of the file, so that only the storms stay in memory. Entries of
     different processes can be slightly out of order."""
     joined: list[TimelineEvent] = []
-    places: dict[str, int] = {}
+    storms: dict[str, TimelineEvent] = {}
     for entry in entries:
-        storm = joined[places[entry.event]] if entry.event in places else None
+        storm = storms.get(entry.event)
         if (
             storm is None
             or max(entry.time_ms - storm.until_ms, storm.time_ms - entry.until_ms) > STORM_GAP_MS
             or entry.time_ms - storm.time_ms > STORM_MS_MAX
         ):
             if entry.event in COUNTED:
-                places[entry.event] = len(joined)
+                storms[entry.event] = entry
             joined.append(entry)
             continue
-        slowest = max(storm, entry, key=lambda event: event.fields.get("ms", 0))
-        joined[places[entry.event]] = replace(
-            slowest,
-            time_ms=min(storm.time_ms, entry.time_ms),
-            until_ms=max(storm.until_ms, entry.until_ms),
-            count=storm.count + entry.count,
-        )
+        if entry.fields.get("ms", 0) > storm.fields.get("ms", 0):
+            storm.severity, storm.fields = entry.severity, entry.fields
+            storm.server, storm.process = entry.server, entry.process
+        storm.time_ms = min(storm.time_ms, entry.time_ms)
+        storm.until_ms = max(storm.until_ms, entry.until_ms)
+        storm.count += entry.count
     return joined
 
 

@@ -98,6 +98,15 @@ def test_a_storm_names_its_slowest_event() -> None:
     assert [(one.count, one.fields["ms"]) for one in parse_events(b"".join(lines))] == [(4, 9)]
 
 
+def test_a_storm_has_the_origin_and_severity_of_its_slowest_event() -> None:
+    lines: list[bytes] = []
+    for number, (level, ms) in enumerate(((INFO, 2), (INFO + 10, 9), (INFO, 9))):
+        feed = Feed(lines.append, f"server {number}", f"frontend {number}")
+        feed.see(number, level, "loop.stalled", {"ms": ms})
+    (storm,) = parse_events(b"".join(lines))
+    assert (storm.server, storm.process, storm.severity) == ("server 1", "frontend 1", "warning")
+
+
 def test_a_storm_is_joined_whichever_process_writes_first() -> None:
     times = (100_000, 99_000, 103_000, 20_000)  # then the clock is set back
     lines = [lines_of((ms, "loop.stalled", {"ms": 1}))[0] for ms in times]
