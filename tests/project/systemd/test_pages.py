@@ -95,7 +95,15 @@ zkd shell -s zk1 create /app precious
 cp /var/lib/zkd/identity.json /var/lib/zkd.identity
 """
 """Three standalone servers, as the package starts them. Only zk1 has been used."""
-LOSE_ZK3 = "zkd shell -s zk1 create /app precious; ssh zk3 systemctl stop zkd; rm -r /srv/zk3/*"
+LOSE_ZK3 = """
+zkd shell -s zk1 create /app precious
+ssh zk3 systemctl stop zkd
+rm -r /srv/zk3/*
+sed -i '/^server\\./d; /Limit=/d' /etc/zkd/zk3.cfg
+ssh zk3 systemctl start zkd
+zkd shell -s zk3 create /standalone data
+"""
+"""The new machine runs a standalone server, as the package starts it."""
 
 
 def below(*sections: str) -> list[Step]:
