@@ -294,6 +294,8 @@ def wired(
             for port in (*ports[sid], *([master] if isinstance(master, int) else [])):
                 proxy.forward((f"127.0.0.{sid}", port), (f"127.0.1.{sid}", port))
                 proxies[3].forward((f"127.0.0.{sid}", port), (f"127.0.2.{sid}", port))
+        if 3 in far:  # server 3 calls a lower ID back, at the address that the caller announces
+            proxies[3].translations = {b"127.0.0.%d:" % n: b"127.0.2.%d:" % n for n in (1, 2)}
         for sid in sids:
             net = 0 if sid not in far else 2 if sid == 3 else 1
             seen = {

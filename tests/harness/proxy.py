@@ -48,6 +48,8 @@ class Proxy:
         """If false, the bytes from the targets are dropped."""
         self.bytes_per_s = 0
         """The rate that all links share in each direction; 0 is no limit."""
+        self.translations: dict[bytes, bytes] = {}
+        """Addresses that are replaced in the first bytes of each caller, as behind a NAT."""
         self.links: list[Link] = []
         self._patience_s = patience_s
         self._listeners: list[socket.socket] = []
@@ -136,9 +138,12 @@ class Proxy:
 
     def _copy(self, link: Link, is_answer: bool) -> None:
         source, sink = link.sockets[is_answer], link.sockets[not is_answer]
+        translations = {} if is_answer else dict(self.translations)
         try:
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (data := source.recv(PIECE_BYTES)) and not link.is_cut:
+                while translations:
+                    data = data.replace(*translations.popitem())
                 if is_answer and not self.answers:
                     continue
                 self._pace(len(data), is_answer)
