@@ -26,6 +26,8 @@ from zkd.ops.backup.status import FOLDER
 from zkd.storage.files import IDENTITY_NAME
 
 _REMOVED: Final = "-"
+_SIZE_DIGITS_MAX: Final = 19
+"""A longer size is damage: no file has that size."""
 
 
 class Locked(OperatorError):
@@ -129,7 +131,7 @@ class BackupState:
         with contextlib.suppress(FileNotFoundError), self._sent.open(errors="replace") as lines:
             for line in lines:
                 name, _, size = line.rstrip("\n").partition(" ")
-                if size.isdecimal():
+                if size.isdecimal() and len(size) <= _SIZE_DIGITS_MAX:
                     sizes[name] = int(size)
                 elif size == _REMOVED:
                     sizes.pop(name, None)
