@@ -102,8 +102,9 @@ def environment(server: str, size: int, source: Path, scratch: Path) -> dict[str
         "ZOOKEEPER_PORT_OFFSET": str(PORTS),
         "ZOOKEEPER_CLASSPATH": debian.classpath() if server == "apache" else "unused",
     }
-    if size > 1:  # test_read_only then waits until all servers have what the one that stays must
-        env["CI"] = "true"
+    # With CI, test_read_only waits until all servers have its znode. One server runs test_build
+    # too, which would then compare the server's version with ZOOKEEPER_VERSION.
+    env["CI"] = "true" if size > 1 else ""
     if server == "zkd":
         launcher = scratch / "java"
         run = (
