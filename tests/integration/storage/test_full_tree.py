@@ -240,6 +240,8 @@ def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
             ensemble.all_serve()
             ensemble.servers[ensemble.leader()].restart()
             ensemble.all_serve()
+            # A new leader hands out the last megabytes, for which its predecessor did not resume.
+            fill_tree(servers[0].port, size, random_names=True)
         for server in servers:
             assert_serves_while_full(server)
         count = until(lambda: client.connected and client.exists("/leak")).numChildren
