@@ -105,7 +105,9 @@ async def test_members_get_this_version_one_by_one_and_go_back(
             await same_trees(members)
 
 
-@pytest.mark.parametrize("release", ["1.0.0", "1.1.0", pytest.param([*RELEASES][-1], id="last")])
+@pytest.mark.parametrize(
+    "release", ["1.0.0", "1.1.0", "1.2.0", pytest.param([*RELEASES][-1], id="last")]
+)
 async def test_members_are_upgraded_and_rolled_back_with_their_data(
     release: str, tmp_path: Path
 ) -> None:
