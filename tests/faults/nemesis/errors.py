@@ -30,14 +30,6 @@ _EXPLAINED = {
 """Patterns for the log of the member that is struck. A disk that is gone explains every error."""
 _EXPLAINED_ANYWHERE = {"foreign": r"member\.other_ensemble"}
 
-_MENDED = r'client\.failed error="IndexError: list index out of range"'
-"""Faults of the last release that this checkout has mended: see CHANGELOG.md."""
-
-
-def is_mended(line: str) -> bool:
-    """Whether an error of a member of the last release comes from a known fault of that release."""
-    return bool(re.search(_MENDED, line))
-
 
 def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
     """Whether one of these faults explains an error in the log of a member. No fault explains

@@ -139,8 +139,6 @@ class _Run:
         self.played: list[_Played] = []
         self.is_complete = False
         self._errors_seen = dict.fromkeys(site.places, 0)
-        self._old = set(site.sources)
-        """The members that ran the last release when the logs were last read."""
         self._periods: list[connections.Period] = []
         self._log_ends = dict.fromkeys(site.places, 0)
         self.load = self._load()
@@ -242,18 +240,12 @@ class _Run:
         self._read_logs()
 
     def _check_quiet(self, first_zxid: int) -> None:
-        """Look for gaps and refused writes after a quiet episode. The last release has both."""
+        """Look for gaps and refused writes after a quiet episode."""
         site, history = self.site, self.history
-        old = self._old | site.sources.keys()
         clients = {one.session for one in (*history.ops, *history.marks)} | self.operator.sessions
         kinds = {fault.kind for played in self.played for fault in played.faults}
-        is_old_restore = any(
-            fault.kind == "restore" and old & set(fault.members) for fault in self.played[-1].faults
-        )
-        for sid in sorted(set(self.zkd) - old):
-            found = []
-            if not is_old_restore:
-                found += alarms.refused_writes(site.data(sid), first_zxid, clients)
+        for sid in self.zkd:
+            found = [*alarms.refused_writes(site.data(sid), first_zxid, clients)]
             # Each start reports again a true gap that an earlier fault has left.
             if not kinds & ON_DISKS and "member.data_replaced" not in site.log_from(sid, 0):
                 found += alarms.gaps(site.log_from(sid, self._log_ends[sid]))
@@ -291,13 +283,10 @@ class _Run:
         recent = [fault for played in self.played[-2:] for fault in played.faults]
         for check, text in self.small.violations(recent) if self.small else ():
             self._violation(check, text)
-        old = self._old | self.site.sources.keys()
-        self._old = set(self.site.sources)
         for sid, server in self.site.servers.items():
             lines = server.complaints()
             for line in lines[self._errors_seen[sid] :]:
-                is_known = sid in old and errors.is_mended(line)
-                if not is_known and not errors.is_explained(line, sid, recent):
+                if not errors.is_explained(line, sid, recent):
                     self._violation("log", f"member {sid}: {line}")
             self._errors_seen[sid] = len(lines)
         for sid, status in sorted(set(self.site.exits)):
