@@ -170,7 +170,7 @@ def test_a_stream_waits_for_room_until_a_stalled_client_is_closed(begin, monkeyp
     event, reply = answers(waiting)
     assert stalled.state == states.CLOSED
     assert (event[:2], reply[2]) == ((wire.EVENT_XID, reply[1]), 0)
-    assert front.frontend.replica.view.holds == 0
+    assert front.frontend.replica.view.holds == []
 
 
 def test_a_stream_ends_after_its_client_has_given_up(begin):

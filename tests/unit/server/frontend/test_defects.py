@@ -43,7 +43,7 @@ def test_a_later_slice_of_a_long_read(front: InOneProcess) -> None:
     read = long_reads.LongRead(client.connection, 1, wire.GET_CHILDREN, "/", steps, print, bytes)
     front.frontend.long_reads.start(read)
     only_it_pays(front, client, other)
-    assert front.frontend.replica.view.holds == 0
+    assert front.frontend.replica.view.holds == []
 
 
 def test_the_reply_to_a_write_which_is_applied_all_the_same(front: InOneProcess) -> None:

@@ -601,7 +601,7 @@ def test_a_connection_stays_held_until_its_long_read_ends(begin, monkeypatch):
     client.batch(listing, CACHED)
     client.connection.close("the client has left")
     front.iterate()
-    assert front.frontend.replica.view.holds == 0
+    assert front.frontend.replica.view.holds == []
     board[1] = 2
     monkeypatch.setattr(
         front.frontend.other_frontends, "_take_messages", writer.protocol.pause_writing

@@ -9,12 +9,20 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
+from tests.integration.clickhouse import keeper
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.reading import reads
+from zkd.storage.database import cut_wal
 from zkd.tree import watches
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
+LONG_READS = {
+    "listing": (wire.GET_CHILDREN, wire.watched("/a")),
+    "count": (wire.GET_ALL_CHILDREN_NUMBER, wire.text("/a")),
+    "filtered": (keeper.FILTERED_LIST, keeper.filtered("/a", 1)),
+    "stream": (wire.MULTI_READ, wire.multi([(wire.GET_CHILDREN, wire.watched("/a"))] * 60)),
+}
 
 
 @pytest.fixture(name="front")
@@ -197,6 +205,34 @@ def test_a_long_listing_is_one_moment_of_the_tree(front: InOneProcess) -> None:
     assert (xid, event) == (1, wire.EVENT_XID)
     assert zxid < later
     assert int.from_bytes(body[:4], "big") == len(names) + 1
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True], ids=["answered", "abandoned"])
+@pytest.mark.parametrize("kind", LONG_READS)
+def test_a_long_read_closes_its_version_of_the_tree_file(
+    begin: Begin, kind: str, is_abandoned: bool
+) -> None:
+    """A version that stays open keeps storage from emptying the WAL."""
+    front = begin(**{"clickhouse.extensions": "true"})
+    client, peer, replica = front.client(), front.peer, front.frontend.replica
+    client.ask(wire.GET_DATA, wire.watched(keeper.FLAGS))
+    client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+    child = (wire.CREATE, wire.create("/a/n", b"", wire.OPEN, wire.SEQUENTIAL))
+    assert client.ask(wire.MULTI, wire.multi([child] * (reads.SLICE_NAMES + 1)))[0] == 0
+    peer.store(flush=True)
+    peer.tree.close()
+    still_referenced = replica.view.reader
+    client.batch(LONG_READS[kind])
+    front.turn()
+    assert replica.advance()
+    assert still_referenced.node("/")
+    if is_abandoned:
+        client.protocol.connection_lost(None)
+    front.until(lambda: not replica.view.holds)
+    assert client.codes() == ([] if is_abandoned else [(client.xid, 0)])
+    peer.engine.tree.db.wal_checkpoint()
+    assert replica.advance()
+    assert cut_wal(peer.engine.tree.db, 0)
 
 
 def test_events_go_to_those_who_may_read_the_node(front: InOneProcess) -> None:

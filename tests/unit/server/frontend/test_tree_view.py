@@ -232,7 +232,7 @@ def test_a_listing_in_slices_is_one_moments() -> None:
     view = view_of(disk, Cache(1 << 20))
     view.install(2, (fx.CREATED, "/d/early", stat(2), b"", None))
     view.applied = 2
-    view.holds += 1
+    held = view.hold()
     steps = view.listing("/d", 3)
     names = list(next(steps))
     view.install(3, (fx.CREATED, "/d/late", stat(3), b"", None))
@@ -242,8 +242,26 @@ def test_a_listing_in_slices_is_one_moments() -> None:
     assert view.advance(), "overlapping listings would keep all changes in memory"
     for part in steps:
         names += part
-    view.holds -= 1
+    assert not held.closed
+    view.release(held)
+    assert held.closed
     assert sorted(names) == sorted([str(i) for i in range(10)] + ["early"])
+
+
+def test_an_old_reader_closes_with_its_last_hold() -> None:
+    disk = Disk(1)
+    view = view_of(disk, Cache(1 << 20))
+    old = view.hold()
+    view.hold()
+    view.applied = disk.zxid = 2
+    assert view.advance()
+    current = view.hold()
+    view.release(old)
+    assert not old.closed
+    view.release(old)
+    assert old.closed
+    view.release(current)
+    assert not current.closed
 
 
 def test_no_look_up_has_to_free_very_many_nodes() -> None:
@@ -374,7 +392,7 @@ def test_a_listing_goes_on_when_the_view_begins_anew() -> None:
     """The peer has restarted, and this front-end had missed something."""
     disk = Disk(1, {f"/d/{i}": (b"", stat(1), None) for i in range(10)})
     view = view_of(disk, Cache(1 << 20))
-    view.holds += 1
+    held = view.hold()
     steps = view.listing("/d", 3)
     names = list(next(steps))
     disk.zxid, disk.nodes = 2, {}
@@ -383,7 +401,9 @@ def test_a_listing_goes_on_when_the_view_begins_anew() -> None:
     for part in steps:
         names += part
     assert sorted(names) == [str(i) for i in range(10)]
-    view.holds -= 1
+    assert not held.closed
+    view.release(held)
+    assert held.closed
     assert view.advance()
 
 

@@ -10,7 +10,7 @@ from zkd.server.frontend.reading.tree_view import UNKNOWN, TreeView
 
 class FrozenTree:
     """The znodes of a `TreeView` whose paths begin with `prefix`, unaffected by later changes. Its
-    user must increment the view's `holds`, which keeps this version of the tree file open."""
+    user must `hold` the view's reader, which keeps this version of the tree file open."""
 
     def __init__(self, view: TreeView, prefix: str = "/") -> None:
         self._reader = view.reader

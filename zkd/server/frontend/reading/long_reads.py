@@ -22,6 +22,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reading.tree_view import TreeOnDisk
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal
@@ -49,6 +50,8 @@ class LongRead:
         self.take = take
         self.end = end
         self.zxid = 0
+        self.reader: TreeOnDisk | None = None
+        """The version of the tree file that this read holds; None while a stream waits for room."""
         self.reply_bytes = 0
         """The expected size of the reply, which is reserved while the read runs."""
         self.is_stream = False
@@ -100,7 +103,7 @@ class LongReads:
             client.hold()
         if not read.is_stream:
             self._counters.long_begun.append(client.last_op)  # all listings share one `read.op`
-        self._replica.view.holds += 1
+            read.reader = self._replica.view.hold()
         self._unread.reserve(read.reply_bytes)
         self._continue(read)
 
@@ -138,7 +141,8 @@ class LongReads:
             self._counters.long_ended.append((read.op, monotonic() - read.began))
         read.is_over = True
         read.steps = iter(())  # ends an unfinished generator, which frees what it holds
-        self._replica.view.holds -= 1
+        if read.reader is not None:
+            self._replica.view.release(read.reader)
         self._ended(client, read.has_held)
         self._unread.reserve(-read.reply_bytes)
         return False

@@ -100,6 +100,7 @@ class Streams:
         client.out.clear()
         if events:
             client.send_ahead(events)
+        read.reader = self._replica.view.hold()
         tree, read.zxid = FrozenTree(self._replica.view), self._replica.applied
         size, kept = 0, bytearray()
         for piece in body(tree, True):

@@ -127,8 +127,8 @@ class TreeView:
         self._open_reader = open_reader
         self.reader = reader
         self.applied = self.reader.zxid
-        self.holds = 0
-        """The number of multi-step reads in progress, which keep the `reader` of their start."""
+        self.holds: list[TreeOnDisk] = []
+        """The reader of each multi-step read in progress."""
         self._cache = cache
         self._budget = cache.limit
         self._cache_max = cache.limit
@@ -329,7 +329,7 @@ class TreeView:
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
         """Yield a znode's child names in slices, as they were when the iteration began. The caller
-        must increment `holds` while it iterates, so that the tree file's reader stays open."""
+        must `hold` the tree file's reader while it iterates."""
         current = self._changed_names(path)
         changed = current.copy()
         reader = self.reader
@@ -382,7 +382,7 @@ class TreeView:
 
     def descendants(self, path: str, slice_names: int) -> Iterator[int]:
         """Yield partial counts that add up to the descendants of `path` when the iteration began.
-        The caller must increment `holds` meanwhile, which keeps the same tree file version open."""
+        The caller must `hold` the tree file's reader while it iterates."""
         reader = self.reader
         below = "/" if path == "/" else path + "/"
         latest = {
@@ -561,10 +561,21 @@ class TreeView:
         return True
 
     def _switch_to(self, reader: TreeOnDisk) -> None:
-        if not self.holds:  # otherwise the last long read frees the old reader
+        if self.reader not in self.holds:
             self.reader.close()
         self.reader = reader
         self._listed, self.needs_flush = {}, False
+
+    def hold(self) -> TreeOnDisk:
+        """Return the current reader, and keep it open until `release`, even after a switch."""
+        self.holds.append(self.reader)
+        return self.reader
+
+    def release(self, reader: TreeOnDisk) -> None:
+        """End a hold. An old reader closes with its last hold, so that the WAL can be emptied."""
+        self.holds.remove(reader)
+        if reader is not self.reader and reader not in self.holds:
+            reader.close()
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
         """Do one step of freeing the changed znodes that are now in the tree file. `limit` scales
