@@ -12,19 +12,15 @@ ZooKeeper; docs/development/client-protocol.md 13.2.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.jute.codec import wrap_long
 from zkd.base.pieces import Data, copied
-from zkd.tree import effects as fx
 from zkd.tree.base import SubtreeCount
-from zkd.tree.effects import Effect
 from zkd.tree.errors import ClientRefusal
-from zkd.tree.nodes import NodeStore, PNode
+from zkd.tree.nodes import NodeStore
 from zkd.tree.paths import QUOTA, ancestors
-from zkd.tree.stat import with_data_length
 
 LIMITS_NODE: Final = "zookeeper_limits"
 STATS_NODE: Final = "zookeeper_stats"
@@ -140,14 +136,11 @@ class QuotaLimits:
 
 
 class Quotas:
-    """The quota limits and usage of all subtrees. `TreeState` reports each change of a znode."""
+    """The quota limits and usage of all subtrees. `TreeState` reports each change of a znode, and
+    writes the changed usage to zookeeper_stats."""
 
-    def __init__(
-        self, nodes: NodeStore, set_stat: Callable[[str, PNode, bytes, int], None]
-    ) -> None:
-        """`set_stat(path, node, stat, zxid)` is called to store a zookeeper_stats node's stat."""
+    def __init__(self, nodes: NodeStore) -> None:
         self._nodes = nodes
-        self._set_stat = set_stat
         self.limits: dict[str, QuotaLimits] = {}
         self._lengths: set[int] = set()
         """The lengths of all paths that ever had a quota, to skip ancestors of other lengths."""
@@ -182,26 +175,31 @@ class Quotas:
         verdict = self.limits[prefix].exceeded(usage, count, size)
         return None if verdict is None else (prefix, verdict)
 
-    def created(self, path: str, data: Data, zxid: int, effects: list[Effect]) -> None:
-        """Update the quotas for a created node, and append the effects on zookeeper_stats."""
+    def created(self, path: str, data: Data) -> list[str]:
+        """Update the quotas for a created node; return the subtrees whose usage changed."""
+        prefixes: list[str] = []
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             if not limits:
                 self._set_usage(subtree, self._count(subtree))
-                self.publish(subtree, zxid, effects)
+                prefixes.append(subtree)
             elif subtree:
                 self._set_limits(subtree, copied(data))
-        self._charge(path, 1, len(data or b""), zxid, effects)
+        prefix = self._charge(path, 1, len(data or b""))
+        if prefix is not None:
+            prefixes.append(prefix)
+        return prefixes
 
-    def changed(self, path: str, data: Data, grown: int, zxid: int, effects: list[Effect]) -> None:
-        """Update the quotas for a setData that adds `grown` bytes, and append the effects."""
+    def changed(self, path: str, data: Data, grown: int) -> str | None:
+        """Update the quotas for a setData that adds `grown` bytes; return the subtree whose usage
+        changed, or None."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             if not limits:
                 self._set_usage(subtree, parse(copied(data)))
             elif subtree in self.limits:
                 self._set_limits(subtree, copied(data))
-        self._charge(path, 0, grown, zxid, effects)
+        return self._charge(path, 0, grown)
 
     def deleted(self, path: str, size: int) -> str | None:
         """Update the quotas for a deleted node; return the subtree whose usage changed, or None."""
@@ -212,21 +210,11 @@ class Quotas:
             if subtree in mapping:
                 self._nodes.save_entry(mapping, subtree)
                 del mapping[subtree]
-        prefix = self.prefix_of(path)
-        return prefix if prefix is not None and self._add(prefix, -1, -size) else None
+        return self._charge(path, -1, -size)
 
-    def publish(self, prefix: str, zxid: int, effects: list[Effect]) -> None:
-        """Write the usage of subtree `prefix` to its zookeeper_stats, and append the effect."""
-        path = stats_path(prefix)
-        try:
-            node = self._nodes.get(path)
-        except ClientRefusal:
-            return
-        if node is not None:
-            data = render(self._usage[prefix])
-            stat = with_data_length(node.stat, len(data))
-            self._set_stat(path, node, stat, zxid)
-            effects.append((fx.QUOTA, path, stat, data))
+    def stats_data(self, prefix: str) -> bytes:
+        """Return the data for the zookeeper_stats of a subtree whose usage has changed."""
+        return render(self._usage[prefix])
 
     def _quota_node(self, path: str) -> tuple[str | None, bool]:
         """Return (subtree, is zookeeper_limits) for a quota node; the subtree is None otherwise."""
@@ -245,17 +233,15 @@ class Quotas:
         self._nodes.save_entry(self._usage, prefix)
         self._usage[prefix] = values
 
-    def _charge(self, path: str, count: int, size: int, zxid: int, effects: list[Effect]) -> None:
+    def _charge(self, path: str, count: int, size: int) -> str | None:
         prefix = self.prefix_of(path)
-        if prefix is not None and self._add(prefix, count, size):
-            self.publish(prefix, zxid, effects)
-
-    def _add(self, prefix: str, count: int, size: int) -> bool:
+        if prefix is None:
+            return None
         usage = self.usage_of(prefix)
         if usage is None:
-            return False
+            return None
         self._set_usage(prefix, added(usage, count, size))
-        return True
+        return prefix
 
     def usage_of(self, prefix: str) -> dict[str, int] | None:
         """Return a subtree's quota usage; None if its zookeeper_stats is missing or damaged."""

@@ -29,7 +29,7 @@ from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, TTL, kind, t
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.nodes import NodeStore, PNode
 from zkd.tree.paths import ROOT, SYSTEM_PREFIX, SiblingRun
-from zkd.tree.quota import Quotas
+from zkd.tree.quota import Quotas, stats_path
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import (
     AVERSION,
@@ -43,6 +43,7 @@ from zkd.tree.stat import (
     owner,
     with_children,
     with_data,
+    with_data_length,
 )
 from zkd.tree.tenant_usage import TenantUsage
 
@@ -86,7 +87,8 @@ class Applied:
 
 
 class TreeState:
-    """A server's nodes, sessions and quotas after the transaction `zxid`. Not thread-safe."""
+    """A server's nodes, sessions and quotas after the transaction `zxid`. Not thread-safe.
+    No part may refer back to this object: storage discards many states, and collects no garbage."""
 
     def __init__(self, base: Base, *, cache_bytes: int, settings: TreeSettings) -> None:
         """`cache_bytes` limits the memory for nodes, except changes not yet in the tree file."""
@@ -108,7 +110,7 @@ class TreeState:
         """The timeout of each session in ms, by session ID."""
         self.lost_sessions: set[int] = set()
         """The closed sessions whose ephemerals may remain, because they were unreadable on disk."""
-        self.quotas = Quotas(self.nodes, self.set_stat)
+        self.quotas = Quotas(self.nodes)
         self._limits = self.quotas.limits
         self.tenants = TenantUsage(self.nodes)
         self._tenant_paths = self.tenants.owners
@@ -205,6 +207,19 @@ class TreeState:
         self._redigest(node)
         self.nodes.touch(path, node, zxid)
 
+    def _publish_usage(self, prefix: str, zxid: int, effects: list[Effect]) -> None:
+        """Write the usage of subtree `prefix` to its zookeeper_stats, and append the effect."""
+        path = stats_path(prefix)
+        try:
+            node = self.get(path)
+        except ClientRefusal:
+            return
+        if node is not None:
+            data = self.quotas.stats_data(prefix)
+            stat = with_data_length(node.stat, len(data))
+            self.set_stat(path, node, stat, zxid)
+            effects.append((fx.QUOTA, path, stat, data))
+
     def _redigest(self, node: PNode) -> None:
         """Update the digests of a node and of the tree after the node's stat has changed."""
         if node.pcrc is not None:
@@ -288,7 +303,8 @@ class TreeState:
             self.ttl_created += owner_kind == TTL
             self.nodes.add_owned(path, raw_owner)
         if self._limits or node.pcrc is None:
-            self.quotas.created(path, data, zxid, effects)
+            for prefix in self.quotas.created(path, data):
+                self._publish_usage(prefix, zxid, effects)
 
     def set_data(
         self,
@@ -321,7 +337,9 @@ class TreeState:
             self.tenants.charge(path, 0, grown)
         effects.append((fx.CHANGED, path, stat, data))
         if self._limits or node.pcrc is None:
-            self.quotas.changed(path, data, grown, zxid, effects)
+            prefix = self.quotas.changed(path, data, grown)
+            if prefix is not None:
+                self._publish_usage(prefix, zxid, effects)
 
     def set_acl(
         self,
@@ -353,7 +371,7 @@ class TreeState:
         """Delete an existing node and append the effects. Only in a replay may it have children."""
         prefix = self._delete(path, node, parent_path, parent, zxid, effects)
         if prefix is not None:
-            self.quotas.publish(prefix, zxid, effects)
+            self._publish_usage(prefix, zxid, effects)
 
     def _delete(
         self,
@@ -452,7 +470,7 @@ class TreeState:
         self.sessions.pop(session, None)
         effects.append((fx.CLOSED, session, self.digest if self.digest_known else 0))
         for prefix in usage:
-            self.quotas.publish(prefix, zxid, effects)
+            self._publish_usage(prefix, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
         """Return the closed sessions with a once unreadable ephemeral that can now be deleted."""

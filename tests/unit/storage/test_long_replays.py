@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import tracemalloc
 from contextlib import closing
@@ -59,6 +60,48 @@ def test_a_replay_takes_the_memory_of_one_flush(engine):
     assert engine.is_congested()
     assert peak_of(lambda: work_until(engine, lambda: engine.tree.taken == model.zxid)) < 16 * MIB
     assert not engine.is_congested()
+
+
+def garbage_of(work):
+    """The number of objects that `work` leaves in cycles, which storage never collects."""
+    gc.collect()
+    gc.disable()
+    try:
+        work()
+        return gc.collect()
+    finally:
+        gc.enable()
+
+
+def is_flushed(engine, zxid):
+    engine.request_flush(0.0)
+    return engine.tree.synced == zxid
+
+
+def test_a_replay_leaves_no_garbage(tmp_path):
+    with closing(Engine(tmp_path, tmp_path, MEMBER, effects_of=replayer(MEMBER))) as engine:
+        engine.open_incarnation()
+        with closing(TreeReader(engine.tree.path)) as reader:
+            state = TreeState(reader, cache_bytes=MIB, settings=MEMBER.tree)
+            rows = list(random_rows(state, random.Random(0), 30))
+        engine.append_rows(rows)
+        engine.add_pending(rows)
+        engine.commit(30)
+        assert garbage_of(lambda: work_until(engine, lambda: is_flushed(engine, 30))) == 0
+
+
+def test_a_replaced_tree_leaves_no_garbage(engine):
+    model = Model()
+    engine.append([model.create("/flushed")])
+    engine.commit(model.zxid)
+    work_until(engine, lambda: is_flushed(engine, model.zxid))
+    engine.append([model.create("/buffered")])
+    engine.commit(model.zxid)
+    engine.fold_recent()
+    writer = new_generation(engine)
+    writer.nodes([("/", b"", wire.RAW_STAT.pack(*[0] * 11), None)])
+    writer.finish(model.zxid + 1)
+    assert garbage_of(lambda: engine.switch_generation(model.zxid + 1)) == 0
 
 
 def test_transactions_behind_a_replay_are_left_in_the_log(engine):

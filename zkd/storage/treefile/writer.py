@@ -615,7 +615,7 @@ class TreeWriter:
         self.db.close()
 
     def _discard_job(self) -> None:
-        self._job = None
+        self._job, self._after = None, _nothing  # a cycle would keep a replaced tree's changes
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
 
