@@ -9,6 +9,7 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
+from log_support import armed
 from storage_model import SMALL, Model, dump, expected, open_engine, random_txns, work_until
 
 from tests.harness import wire
@@ -102,6 +103,17 @@ def test_a_replaced_tree_leaves_no_garbage(engine):
     writer.nodes([("/", b"", wire.RAW_STAT.pack(*[0] * 11), None)])
     writer.finish(model.zxid + 1)
     assert garbage_of(lambda: engine.switch_generation(model.zxid + 1)) == 0
+
+
+def test_a_flush_on_a_full_disk_leaves_no_garbage(engine):
+    def fail():
+        work_until(engine, lambda: is_flushed(engine, 1) or engine.tree.refusals)
+
+    engine.append([Model().create("/a")])
+    engine.commit(1)
+    with armed("tree.slice=enospc"):
+        assert garbage_of(fail) == 0
+    assert engine.tree.refusals == 1
 
 
 def test_transactions_behind_a_replay_are_left_in_the_log(engine):

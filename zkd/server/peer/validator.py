@@ -152,7 +152,7 @@ class Validator:
                 tree.lost_sessions.add(owner)
         self.tenants.use(tree.tenants)
         self._metrics.loaded(sum(count for _, count in owners), tree, zxid, took_s)
-        if self._has_dropped:  # the earlier state has cycles, and this one has little in its cache
+        if self._has_dropped:  # the old preparer has cycles, and this state's cache is still small
             gc.collect()
 
     def reloaded(self) -> None:

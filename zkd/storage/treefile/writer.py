@@ -358,15 +358,15 @@ class TreeWriter:
 
     def _collect(self) -> None:
         """If the background thread has finished its job, run its callback or handle its error."""
-        job = self._job
-        if job is None or not job.done():
+        if self._job is None or not self._job.done():
             return
-        self._job = None
         try:
-            result = job.result()
+            result = self._job.result()  # a local name would form a cycle with the job's error
         except (apsw.Error, OSError) as e:
             self._job_failed(e)
             return
+        finally:
+            self._job = None
         self._after(result)
 
     def _job_failed(self, error: apsw.Error | OSError) -> None:

@@ -148,8 +148,10 @@ class LogKeeper:
         if self._job is not None:
             if not self._job.done():
                 return
-            job, self._job = self._job, None
-            before, self._copied = self._copied, job.result()
+            try:
+                before, self._copied = self._copied, self._job.result()
+            finally:
+                self._job = None
             left, gained = frames - self._copied, self._copied - before
             gains_on_appends = gained > left > self._grace
             if frames >= self._overdue_at and gained > 0 and not gains_on_appends:
