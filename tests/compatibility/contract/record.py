@@ -29,7 +29,7 @@ RELEASES = {
     "1.0.0": "a44c60ba",
     "1.1.0": "ce5277c4",
     "1.2.0": "3fa49720",
-    "1.3.0": "7730e9aa",
+    "1.3.0": "df79a200",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[3]
