@@ -31,6 +31,7 @@ from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 
 KEEPS = [f"snapshot.keep.{period}" for period in ("hourly", "daily", "weekly", "manual")]
+NO_PURGE = {"autopurge.purgeInterval": "0"}
 SYSTEM = {"/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"}
 
 
@@ -166,7 +167,7 @@ def names(running: Server) -> list[str]:
 
 def test_old_ones_go_by_the_schedule_alone_and_the_same_is_not_written_twice() -> None:
     """The first snapshot is taken by hand, ten days ago; each later one a day after it."""
-    with zkd_server() as running:
+    with zkd_server(**NO_PURGE) as running:
         client = running.client()
         keep = dict(zip(KEEPS, ("1", "4", "0", "7d"), strict=True))
         config = config_of(running, **keep)
@@ -187,7 +188,7 @@ def test_old_ones_go_by_the_schedule_alone_and_the_same_is_not_written_twice() -
         assert set(again.removed) == set(paths[:5])
         assert [path.name for path in paths[5].parent.glob(".*")] == [f".{paths[5].name}.by-hand"]
         client.create("/later")
-        config = config_of(running, **{"autopurge.purgeInterval": "0"})
+        config = config_of(running, **NO_PURGE)
         assert snapshot.take(config, "zkd", None, scheduled=True).removed == ()
 
 
@@ -230,7 +231,7 @@ def test_a_second_snapshot_leaves_the_file_of_an_invisible_process_alone(
 
 
 def test_a_server_that_goes_back_does_not_take_old_snapshots_for_its_own(tmp_path: Path) -> None:
-    with zkd_server() as running:
+    with zkd_server(**NO_PURGE) as running:
         client = running.client()
         client.create("/kept")
         kept = take(running, tmp_path / "kept.zkd")
