@@ -147,8 +147,9 @@ class OwnSettings:
         kinds.BOOL,
         True,
         "Let a follower answer a write after one round trip to the leader instead of two, if the "
-        "two servers form a quorum and both enable it. The write is on both disks by then, but "
-        "the leader shows it half a round trip later. To prevent that, disable it on every voter.",
+        "two servers form a quorum and both enable it. The write is on both disks by then. With "
+        "either value, a read without sync can miss another client's write, on the leader and on "
+        "observers too.",
     )
     quorum_answers: bool = own(
         "quorum.answers",
