@@ -9,8 +9,11 @@ Source: `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL` and `FinalRe
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import re
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final, Protocol
 
@@ -407,6 +410,16 @@ def _compare(entries: list[AclEntry]) -> None:
 
 
 _HASH: Final = re.compile(":[^\n\r\u0085\u2028\u2029]*").sub
+_ALGORITHMS: Final = {
+    24: ("md5",),
+    28: ("sha1",),
+    40: ("sha224", "sha512_224", "sha3_224"),
+    44: ("sha256", "sha512_256", "sha3_256"),
+    64: ("sha384", "sha3_384"),
+    88: ("sha512", "sha3_512"),
+}
+"""The values of `digestAlg`, by the length of their hashes in base64. A stored ACL does not say
+which was in use."""
 
 
 def redact(acl: bytes | None) -> bytes:
@@ -421,6 +434,18 @@ def redact(acl: bytes | None) -> bytes:
 
 def _redacted(entries: tuple[AclEntry, ...]) -> bytes:
     return encode(
-        (perms, scheme, _HASH(":x", id_) if scheme == "digest" and id_ is not None else id_)
+        (perms, scheme, masked_digest(id_) if scheme == "digest" and id_ is not None else id_)
         for perms, scheme, id_ in entries
     )
+
+
+def masked_digest(digest_id: str) -> str:
+    """Return a digest ID without its secret. If a credential has no colon, all of it becomes the
+    user name. The hash is then the hash of that name, and the name is hidden too."""
+    name, _, stored = digest_id.partition(":")
+    for algorithm in _ALGORITHMS.get(len(stored), ()) if name else ():
+        with suppress(ValueError):  # this OpenSSL lacks the algorithm
+            hashed = hashlib.new(algorithm, name.encode("utf-8", "replace"), usedforsecurity=False)
+            if base64.b64encode(hashed.digest()).decode() == stored:
+                return "***:x"
+    return _HASH(":x", digest_id)

@@ -5,6 +5,7 @@ its `rest`, so equal values mean equal bytes. What may differ between two server
 
 - times become T (or T! where one transaction has two times on one server),
 - session ids become numbers in order of creation, passwords become a word,
+- a digest credential without a colon is hidden in a masked ACL, as zkd hides it,
 - lists whose order Apache ZooKeeper does not define (children, ephemerals, whoAmI) are sorted, and
   so are neighbouring digest entries of an ACL that came from one `auth` entry.
 
@@ -113,8 +114,13 @@ class Cursor:
         return self.data[self.position :]
 
 
+_CREDENTIALS_SHOWN = (b"nocolon:x", b"x" * 3000 + b":x")
+"""The credentials without a colon in `vocabulary.USERS`, as Apache ZooKeeper masks them."""
+
+
 def _entry(cursor: Cursor) -> Value:
-    return (cursor.int_(), cursor.buffer(), cursor.buffer())
+    perms, scheme, id_ = cursor.int_(), cursor.buffer(), cursor.buffer()
+    return (perms, scheme, b"***:x" if scheme == b"digest" and id_ in _CREDENTIALS_SHOWN else id_)
 
 
 _BODIES: dict[int, str] = {  # s: string or buffer, i: int, l: long, a: ACL

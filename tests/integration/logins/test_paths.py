@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import InvalidACLError, NoAuthError
-from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id, make_digest_acl
+from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id, make_acl, make_digest_acl
 
 from tests.harness import wire
 from tests.harness.admin import ON, Api, Listener, began, port_of
@@ -328,3 +328,21 @@ def test_defaults_and_why_with_apache_zookeeper(run_zkd: RunZkd) -> None:
             check_defaults(root, anonymous, follower)
         for case in BUILT_IN:
             check_why(run_zkd, f"127.0.0.1:{leader}", leader, *case)
+
+
+@pytest.mark.zookeeper(ON)
+def test_readers_of_an_acl_do_not_see_a_credential_without_a_colon(
+    zookeeper: testing.Server,
+) -> None:
+    owner = zookeeper.client(auth_data=[("digest", "hunter2")])
+    acl = [make_acl("auth", "", write=True), make_acl("world", "anyone", read=True)]
+    owner.create("/owned", acl=acl)
+    assert [entry.id.id for entry in zookeeper.client().get_acls("/owned")[0]] == [
+        "***:x",
+        "anyone",
+    ]
+    api = Api(port_of(zookeeper))
+    assert "hunter2" not in json.dumps(api.get("/acl", path="/owned"))
+    owner.create("/closed", acl=[make_acl("auth", "", read=True)])
+    explained = api.user("digest hunter2").get("/why", path="/closed", operation="get")
+    assert (explained["verdict"], explained["entry"]) == ("allowed", "digest:***:r")

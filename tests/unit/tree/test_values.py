@@ -25,6 +25,7 @@ from zkd.tree import effects as fx
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat, data_length, num_children, owner
+from zkd_auth_digest import ALGORITHMS, generate_digest
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 
@@ -121,6 +122,13 @@ def test_redaction_hides_the_hash_of_digests_alone() -> None:
     shown = acl.redact(acl.encode([(1, "digest", "u:a:b"), (1, "sasl", "u:x"), (1, "ip", "::1")]))
     assert shown == acl.encode([(1, "digest", "u:x"), (1, "sasl", "u:x"), (1, "ip", "::1")])
     assert acl.redact(None) == acl.WORLD_ALL
+
+
+@pytest.mark.parametrize("algorithm", sorted(set(ALGORITHMS.values())))
+def test_redaction_hides_a_name_that_is_the_whole_credential(algorithm: str) -> None:
+    stored = [(31, "digest", generate_digest(sent, algorithm)) for sent in ("sécret", "ann:secret")]
+    shown = acl.parse(acl.redact(acl.encode(stored)))
+    assert [id_ for _, _, id_ in shown] == ["***:x", "ann:x"]
 
 
 def test_long_lists_are_not_kept() -> None:

@@ -263,7 +263,8 @@ class _Inquiry:
         """Whether an entry matches an identity of its scheme, or why that is not known."""
         (scheme, own), wanted = identity, entry[2]
         if scheme == "digest":
-            if own.partition(":")[0] != wanted.partition(":")[0]:
+            shown = acls.masked_digest(own) if _is_masked(entry) else own
+            if shown.partition(":")[0] != wanted.partition(":")[0]:
                 return False
             if ":" not in own:
                 return True
