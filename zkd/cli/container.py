@@ -34,6 +34,7 @@ def run(id_from_hostname: bool) -> None:
     /data/zoo.cfg.
     """
     source = _prepared(id_from_hostname)
+    files.refuse_other_data(source)
     settings = [f"--set={key}={text}" for key, text in source.overrides.items()]
     # A new program: the server's processes would share all that this one has imported.
     os.execv(sys.executable, [sys.executable, "-Pm", "zkd", "serve", str(source.file), *settings])

@@ -19,10 +19,14 @@ from zkd.config import ConfigError, dynamic_files
 from zkd.config.loader import Examination
 from zkd.config.reader import GivenKey, is_dynamic
 from zkd.ops.container import variables
+from zkd.storage.apache.log_file import FOLDER as APACHE
+from zkd.storage.files import find_log
 
 NAME = "zoo.cfg"
 HEADING = "# Written by `zkd container` from the environment at each start. Changes are lost.\n"
 """The line by which a later start recognizes a generated file. This text never changes."""
+OTHER_DATA_DIRS = (Path("/bitnami/zookeeper/data"), Path("/var/lib/zookeeper/data"))
+"""The dataDir of Bitnami's and of Confluent's image. The official image has the same as zkd's."""
 _MEMBERS = "# Members in the environment: "
 
 
@@ -86,6 +90,28 @@ def prepare(
         dynamic_files.replace_file(source.file, text.encode(), Path(draft.name))
     adopt(source.file)
     return source
+
+
+def refuse_other_data(source: ConfigFile) -> None:
+    """Raise OperatorError if the server would start empty beside the volume of the image that it
+    replaces."""
+    for old in filter(_may_have_files, (folder / APACHE for folder in OTHER_DATA_DIRS)):
+        config = configuration.load(source.file, source.overrides)
+        if not find_log(config.data_log_dir).exists():
+            raise OperatorError(
+                f"this volume contains Apache ZooKeeper data, and {config.data_dir} has no data",
+                str(old),
+                f"keep {config.data_dir} on a volume, and run `zkd import` (docs/install.md); to "
+                "start empty, do not mount the old volume",
+                code="apache_data",
+            )
+
+
+def _may_have_files(folder: Path) -> bool:
+    try:
+        return any(folder.iterdir())
+    except OSError as error:
+        return isinstance(error, PermissionError)  # each image has its own user
 
 
 def text_of(settings: Sequence[GivenKey]) -> str:

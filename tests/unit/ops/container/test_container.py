@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.harness.errors import raises
+from tests.harness.errors import assert_fails, raises
 from tests.project.installs.kubelet import objects
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
@@ -230,6 +230,30 @@ def test_a_new_log_is_in_the_data_volume_and_an_existing_one_stays(
     (volume / "transactions.db").touch()
     assert start(ZOO_DATA_LOG_DIR="").data_log_dir == volume
     assert start().data_log_dir == tmp_path / "datalog"
+
+
+@pytest.mark.parametrize("servers", ["", THREE])
+def test_an_empty_server_does_not_start_beside_the_data_of_another_image(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys, servers: str
+) -> None:
+    old, serve = tmp_path / "bitnami/version-2", Mock()
+    old.mkdir(parents=True)
+    monkeypatch.setattr(files, "OTHER_DATA_DIRS", (tmp_path / "absent", old.parent), raising=False)
+    monkeypatch.setattr("os.execv", serve)
+    for name, text in {
+        "CONF_DIR": tmp_path,
+        "DATA_DIR": tmp_path / "data",
+        "SERVERS": servers,
+    }.items():
+        monkeypatch.setenv(f"ZOO_{name}", str(text))
+    assert main(["container", "run"]) == 0
+    (old / "snapshot.0").touch()
+    assert_fails((main(["container", "run"]), capsys.readouterr().err), "apache_data", str(old))
+    assert serve.call_count == 1
+    assert main(["container", "prepare"]) == 0  # an import needs it
+    (tmp_path / "data/transactions.db").touch()
+    assert main(["container", "run"]) == 0
+    assert serve.call_count == 2
 
 
 def test_one_server_line_with_the_client_port_is_enough(start) -> None:
