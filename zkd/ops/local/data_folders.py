@@ -76,6 +76,7 @@ def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> Non
             raise OperatorError(
                 what, where, rights.how_to_open(folder), code="permission_denied"
             ) from error
+    _refuse_reinitialized(config)
     _refuse_closed_files(config)
     exposures.refuse_open_files(config)
 
@@ -197,18 +198,46 @@ def close_files(config: Config, log: Log) -> None:
     )  # fmt: skip
 
 
-def warn_not_emptied(config: Config, log: Log) -> None:
-    """Log a warning if an empty version-2 is newer than the log. Somebody has then tried to empty
-    the server in Apache ZooKeeper's way, as `zkServer-initialize.sh --force` does."""
+def _is_newer_than_log(path: Path, config: Config) -> bool:
+    try:
+        return path.stat().st_mtime > (config.data_log_dir / LOG_NAME).stat().st_mtime
+    except OSError:
+        return False
+
+
+def _has_new_empty_apache_folder(config: Config) -> bool:
     apache = config.data_dir / _APACHE
-    with suppress(OSError):
-        is_newer = apache.stat().st_mtime > (config.data_log_dir / LOG_NAME).stat().st_mtime
-        if is_newer and not any(apache.iterdir()):
-            log.warning(
-                "data.not_emptied", folder=str(apache),
-                what="zkd keeps its data outside version-2, so the server still has its znodes",
-                mend="to empty the server, stop it and run: zkd init CONFIG --empty",
-            )  # fmt: skip
+    try:
+        return _is_newer_than_log(apache, config) and not any(apache.iterdir())
+    except OSError:
+        return False
+
+
+def _refuse_reinitialized(config: Config) -> None:
+    """Raise OperatorError if zkServer-initialize.sh has run since the server's last write. That
+    script leaves an empty version-2 and the permit, and its caller expects an empty server."""
+    permit = config.data_dir / PERMIT_NAME
+    if _is_newer_than_log(permit, config) and _has_new_empty_apache_folder(config):
+        source = shlex.quote(str(config.source or "CONFIG"))
+        raise OperatorError(
+            "zkServer-initialize.sh has prepared this directory for an empty server, but zkd "
+            "keeps its data outside version-2",
+            str(config.data_dir),
+            f"to empty the server, run: zkd init {source} --empty; to keep its znodes, remove "
+            f"{permit}",
+            code="data_exists",
+        )
+
+
+def warn_not_emptied(config: Config, log: Log) -> None:
+    """Log a warning if an empty version-2 is newer than the log. Without the permit, that can be an
+    attempt to empty the server, but also a provisioning tool that only creates directories."""
+    if _has_new_empty_apache_folder(config):
+        log.warning(
+            "data.not_emptied", folder=str(config.data_dir / _APACHE),
+            what="zkd keeps its data outside version-2, so the server still has its znodes",
+            mend="to empty the server, stop it and run: zkd init CONFIG --empty",
+        )  # fmt: skip
 
 
 def warn_root(config: Config, log: Log) -> None:

@@ -170,6 +170,30 @@ def test_a_version_2_that_was_emptied_since_the_last_run_causes_a_warning(volume
     assert [call.args[0] for call in log.warning.call_args_list] == events
 
 
+@pytest.mark.parametrize("remedy", ["empty", "keep"])
+def test_a_server_that_apaches_script_has_tried_to_empty_is_refused(tmp_path, remedy):
+    config = configured(tmp_path, files="data/tree-1.db log/transactions.db")
+    os.utime(tmp_path / "log/transactions.db", (2, 2))
+    (config.data_dir / "version-2").mkdir()
+    data_folders.prepare(config)  # a provisioning tool can create this directory alone
+    (config.data_dir / "initialize").touch()
+    with raises("data_exists", "--empty", f"{config.data_dir}/initialize"):
+        data_folders.prepare(config)
+    if remedy == "empty":
+        initialize(config.source, None, empty=True)
+    else:
+        (config.data_dir / "initialize").unlink()
+    data_folders.prepare(config)
+
+
+def test_a_server_that_apaches_script_prepared_before_its_first_start_starts_again(tmp_path):
+    config = configured(tmp_path, files="data/initialize data/tree-1.db log/transactions.db")
+    (config.data_dir / "version-2").mkdir()
+    for name in ("initialize", "version-2"):
+        os.utime(config.data_dir / name, (2, 2))
+    data_folders.prepare(config)
+
+
 def test_init_empties_a_server_beside_an_empty_version_2(volume):
     config = configured(volume, GUARD, files="data/tree-1.db log/transactions.db")
     (config.data_dir / "version-2").mkdir()
