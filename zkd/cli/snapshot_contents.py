@@ -41,9 +41,9 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
     SERVER is a zkd or Apache ZooKeeper snapshot, or a tree-N.db file. Nothing is modified or
     locked. Compressed snapshots and Apache ZooKeeper snapshots need temporary space in TMPDIR.
 
-    If SERVER is a server, the command prints its current tree. A running ensemble member may be
-    shown as it was up to 2 s ago. Redirect the output to a file instead of a
-    pager, because the server's tree-N.db-wal grows until the command exits.
+    If SERVER is a server, the command prints its current tree, with every acknowledged write. If a
+    member is stopped or behind, a warning names the last zxid. Redirect the output to a file
+    instead of a pager, because the server's tree-N.db-wal grows until the command exits.
     """
     count = size = 0
     with opened_tree(target, terminal.tell) as tree:

@@ -21,7 +21,7 @@ from zkd.ops.client.subtree.exporting import names_files, stored_subtree, znode_
 from zkd.ops.client.subtree.usage import Usages
 from zkd.ops.client.subtree.writing import SubtreeWriter
 from zkd.ops.client.target import Target
-from zkd.ops.client.text import explain, some_of
+from zkd.ops.client.text import explain, parse_acl, some_of
 
 _KEPT = {
     writing.EXISTS: "where the data or the ACL differs from the source; --overwrite replaces them",
@@ -65,7 +65,8 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 
     If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores
-    read permissions. The files of an ensemble member may lack the last few seconds.
+    read permissions. It has every acknowledged write; if a member is stopped or behind, a warning
+    names the last zxid.
 
     Exit status: 1 if ACLs hide some znodes from this session. They are reported and omitted.
     """
@@ -104,6 +105,11 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
     help="etcd reads the output of `etcdctl get --prefix -w json`; consul reads the output of "
     "`consul kv export`.",
 )  # fmt: skip
+@click.option(
+    "--acl", metavar="ACL",
+    help="With etcd or consul: the ACL of new znodes, as SCHEME:ID:PERMISSIONS,... Required below "
+    "a znode that is not open to everyone. [default: world:anyone:cdrwa]",
+)  # fmt: skip
 @options.plan()
 @options.option(
     "--overwrite", old=["--replace"], is_flag=True,
@@ -131,6 +137,7 @@ def import_(
     target: Target,
     top: str | None,
     form: str,
+    acl: str | None,
     plan: bool,
     overwrite: bool,
     deletes: bool,
@@ -166,6 +173,13 @@ def import_(
     """
     if deletes and not (plan or yes):
         raise click.UsageError("--delete-others requires --yes, or --plan to preview the changes")
+    if acl is not None and form == "zkd":
+        raise click.UsageError(
+            "--acl requires --input-format etcd or consul: FILE has its own ACLs"
+        )
+    entries, complaints = ([], []) if acl is None else parse_acl(acl)
+    if complaints:
+        raise click.UsageError(f"--acl: {printable(complaints[0])}")
 
     def tell(what: str, path: str) -> None:
         if plan and not as_json:
@@ -175,7 +189,9 @@ def import_(
     name = "standard input" if file == "-" else file
     with (
         click.open_file(file, "rb") as source,
-        importing.examined(source, name, form, top, limit, deletes=deletes) as contents,
+        importing.examined(
+            source, name, form, top, limit, deletes=deletes, acl=tuple(entries)
+        ) as contents,
         connected(target) as client,
         bar(as_json or plan) as progress,
     ):

@@ -66,7 +66,7 @@ def test_keys_of_consul_replace_only_their_own_data(
         client.create("/kv/a", b"old", acl=acl)
         command = ("subtree", "import", file, server.hosts, "--to", "/kv", "--replace")
         assert "--input-format consul" in run_zkd(*command)[1]
-        assert run_zkd(*command, "--format", "consul") == (
+        assert run_zkd(*command, "--format", "consul", "--acl", "ip:127.0.0.1:cdrwa") == (
             0,
             "2 created, 1 changed, 0 deleted, 1 unchanged\n",
         )
@@ -75,7 +75,25 @@ def test_keys_of_consul_replace_only_their_own_data(
             b"v",
             b"v",
         ]
-        assert client.get_acls("/kv/a")[0] == acl
+        assert client.get_acls("/kv/a")[0] == client.get_acls("/kv/b/c")[0] == acl
+
+
+@pytest.mark.parametrize("closed", ["", "/top", "/top/b"])
+def test_keys_do_not_become_open_znodes_below_a_closed_one(
+    server: Server, run_zkd: RunZkd, tmp_path: Path, closed: str
+) -> None:
+    file, base = tmp_path / "kv.json", f"/closed{len(closed)}"
+    file.write_text(json.dumps([{"key": key, "value": "dg=="} for key in ("a", "b/c")]))
+    command = ("subtree", "import", file, server.hosts, "--into", f"{base}/top", "--format=consul")
+    with connected(server.hosts) as client:
+        client.create(base + closed, makepath=True)
+        client.set_acls(base + closed, [make_acl("ip", "127.0.0.1", all=True)])
+        assert_fails(run_zkd(*command), "acl_required", base + closed, "--acl")
+        assert not client.exists(f"{base}/top/a")
+        assert_fails(run_zkd(*command, "--acl", "world:anyone:rq"), "usage", "--acl")
+        assert run_zkd(*command, "--acl", "world:anyone:cdrwa")[0] == 0
+        assert client.get(f"{base}/top/b/c")[0] == b"v"
+        assert run_zkd(*command, "--overwrite")[0] == 0  # it creates nothing
 
 
 def test_purge(server: Server, run_zkd: RunZkd) -> None:

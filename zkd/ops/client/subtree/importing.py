@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import IO, Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.jute.protocol import Err
+from zkd.base.jute.records import ACL, WORLD_ALL
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import counters, key_values, lines
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.lines import SubtreeZnode, joined
-from zkd.ops.client.subtree.reading import Progress, is_keeper, subtree, total_of
+from zkd.ops.client.subtree.reading import Found, Progress, is_keeper, read, subtree, total_of
 from zkd.ops.client.subtree.writing import SubtreeWriter, request_bytes
 from zkd.ops.client.text import checked
 
@@ -36,19 +38,29 @@ class ImportFile(NamedTuple):
     """The paths that are only the parents of keys, and have no data in the file."""
     lacks_counters: bool = False
     """Whether the file is an export without counters, so that only its names bound them."""
+    lacks_acl: bool = False
+    """Whether neither the file nor the user has chosen an ACL, so that new znodes are open."""
 
 
 @contextmanager
 def examined(
-    file: IO[bytes], name: str, form: str, top: str | None, limit: int, *, deletes: bool
+    file: IO[bytes],
+    name: str,
+    form: str,
+    top: str | None,
+    limit: int,
+    *,
+    deletes: bool,
+    acl: tuple[ACL, ...] = (),
 ) -> Iterator[ImportFile]:
     """Read a file to its end, and check it. Raises OperatorError.
 
     `form` is zkd, etcd or consul. `top` replaces the path that the file names. `limit` is the
-    servers' jute.maxbuffer. `deletes`: the import will delete the znodes that the file lacks.
+    servers' jute.maxbuffer. `deletes`: the import will delete the znodes that the file lacks. `acl`
+    is for the new znodes of etcd or consul.
     """
     if form != "zkd":
-        keys, top = key_values.parse(file.read(), form, name), top or "/"
+        keys, top = key_values.parse(file.read(), form, name, acl or WORLD_ALL), top or "/"
         tally = CounterTally()
         for znode in map(tally.note, keys.znodes):
             where = f"{name}, key {znode.path!r}"
@@ -57,7 +69,7 @@ def examined(
                 raise OperatorError("/zookeeper is reserved for the servers", where, mend)
             _require_size(znode, top, limit, where)
         paths = {znode.path for znode in keys.znodes}
-        yield ImportFile(top, keys.znodes, paths, tally, False, keys.implied)
+        yield ImportFile(top, keys.znodes, paths, tally, False, keys.implied, lacks_acl=not acl)
         return
     with ExitStack() as stack:
         if not file.seekable() or file.tell():
@@ -80,8 +92,10 @@ def write(
 ) -> SubtreeWriter:
     """Import an examined file. `mode` is for the counters. `options` are further arguments of the
     writer that is returned."""
-    top, znodes, paths, tally, has_acls, implied, _ = contents
+    top, znodes, paths, tally, has_acls, implied, _, lacks_acl = contents
     _require_parent(client, top)
+    if lacks_acl:
+        _require_open_parents(client, sorted(joined(top, path) for path in paths))
     writer = SubtreeWriter(client, top, keep_acls=not has_acls, keep_data=implied, **options)
     planned = _plan_counters(writer, tally, mode)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
@@ -248,8 +262,39 @@ def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None
 
 def _require_parent(client: Client, path: str) -> None:
     """Raise OperatorError if the parent of a path does not exist."""
-    parent = path.rpartition("/")[0] or "/"
+    parent = _parent(path)
     if client.exists(parent) is None:
         where = client.full(parent)
         mend = f"create it first: zkd shell create {printable(where)}"
         raise OperatorError("the parent does not exist", where, mend, code="no_node")
+
+
+def _require_open_parents(client: Client, paths: Sequence[str]) -> None:
+    """Raise OperatorError if one of `paths` is missing, and its parent is not open to everyone.
+    The parent's ACL is no safe guess for the new znode: it would override the server's default."""
+    parents = sorted(set(map(_parent, paths)))
+    closed = {
+        parent
+        for parent, found in zip(parents, read(client, parents, acl=True), strict=True)
+        if not _is_open_or_missing(found)
+    }
+    children = [path for path in paths if _parent(path) in closed]
+    for path, found in zip(children, read(client, children, acl=False), strict=True):
+        if isinstance(found, ZkError) and found.code == Err.NO_NODE:
+            raise OperatorError(
+                f"the file has no ACLs, so {printable(path)} could be more open than its parent",
+                printable(_parent(path)),
+                "nothing was written; give the new znodes an ACL with --acl; world:anyone:cdrwa "
+                "selects the server's default ACL, or else opens them to everyone",
+                code="acl_required",
+            )
+
+
+def _is_open_or_missing(found: Found | ZkError) -> bool:
+    if isinstance(found, ZkError):
+        return found.code == Err.NO_NODE
+    return WORLD_ALL[0] in (found.acl or WORLD_ALL)  # ClickHouse Keeper reports it as empty
+
+
+def _parent(path: str) -> str:
+    return path.rpartition("/")[0] or "/"

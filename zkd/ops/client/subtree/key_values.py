@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.base.jute.records import WORLD_ALL
+from zkd.base.jute.records import ACL, WORLD_ALL
 from zkd.base.system import textfiles
 from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode
 from zkd.ops.client.text import NotSent, check_path
@@ -33,7 +33,7 @@ class KeyValues:
     implied: set[str]
 
 
-def parse(content: bytes, form: str, name: str) -> KeyValues:
+def parse(content: bytes, form: str, name: str, acl: tuple[ACL, ...] = WORLD_ALL) -> KeyValues:
     """The znodes for a file of the format "etcd" or "consul", which has `name` in messages.
 
     A key with a lease and without keys below it is ephemeral. Raises OperatorError.
@@ -62,7 +62,7 @@ def parse(content: bytes, form: str, name: str) -> KeyValues:
     for path in sorted(parents | values.keys()):
         _, data, leased = values.get(path, ("", b"", False))
         kind = EPHEMERAL if leased and path not in parents else PERSISTENT
-        znodes.append(SubtreeZnode(path, data, WORLD_ALL, kind))
+        znodes.append(SubtreeZnode(path, data, acl, kind))
     return KeyValues(znodes, parents - values.keys())
 
 
