@@ -487,6 +487,24 @@ def test_a_snapshot_of_an_earlier_run_does_not_count_as_a_new_one(backups: Backu
     assert backups.timeline().snapshots[-1].zxid >= zxid
 
 
+def test_the_loss_of_the_newest_file_of_a_continuous_backup_is_noticed(backups: Backups) -> None:
+    def followed() -> None:
+        _, zxid = backups.write()
+        until(lambda: backups.reaches(zxid))
+
+    with backups.started("--follow", "--set=backup.follow.interval=50ms"):
+        followed()
+        until(lambda: backups.timeline().quiet_until()[0])
+        followed()
+        newest = backups.timeline().end()
+        followed()  # the round that sent `newest` has ended
+    for file in backups.timeline().files:
+        if file.last >= newest:
+            (backups.to / file.name).unlink()
+    assert backups.timeline().quiet_until()[0] >= newest
+    assert backups.run("verify")[0] == 1
+
+
 def test_follow_writes_due_snapshots_into_a_directory(backups: Backups) -> None:
     backups.grow()
     keys = "--set=backup.follow.interval=50ms", "--set=backup.snapshot.transactions=1"

@@ -55,9 +55,9 @@ from zkd.storage.txnlog.log import MAX_ZXID, count_between
 LIST_EVERY_S: Final = 600
 LISTED_FILES: Final = 10_000
 """A destination is listed again after LIST_EVERY_S for each LISTED_FILES that it has."""
-MANIFEST_EVERY_S: Final = 10
 IDLE_MANIFEST_EVERY_S: Final = 60
-"""How often a continuous backup writes the manifest: with new transactions, and without."""
+"""How often a continuous backup writes the manifest without new transactions. With them it does so
+in each round, because only the manifest reveals that the newest file is lost."""
 PURGE_WITHIN_S: Final = 0.5
 """A round of a continuous backup stops removing files after this time, and at least two files."""
 SPARE_BYTES: Final = 16 << 20
@@ -478,8 +478,7 @@ class Sender:
         """Write the timeline's manifest if it is due. `first` is the zxid from which the timeline
         should be restorable, or None for its first snapshot."""
         zxid, written = self._manifest
-        every_s = IDLE_MANIFEST_EVERY_S if zxid == done.zxid else MANIFEST_EVERY_S
-        if last or time.monotonic() - written >= every_s:
+        if last or zxid != done.zxid or time.monotonic() - written >= IDLE_MANIFEST_EVERY_S:
             old = catalog.manifests.get(place.name, place.manifest)
             pieces = catalog.timeline(place.name).pieces()
             sent = min(span.first for span in pieces)
