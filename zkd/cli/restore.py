@@ -28,7 +28,15 @@ from zkd.base.system.termination import unwound_on_sigterm
 from zkd.base.units import plural
 from zkd.cli import options
 from zkd.cli.progress import bar
-from zkd.cli.restore_live import EFFECTS, past_of, print_plan, restore_live, show_plan, warn
+from zkd.cli.restore_live import (
+    EFFECTS,
+    confirm_plan,
+    past_of,
+    print_plan,
+    restore_live,
+    show_plan,
+    warn,
+)
 from zkd.cli.undo_action import ActionUndo
 from zkd.config import Config
 from zkd.ops.archive.history import Moment
@@ -63,6 +71,7 @@ class RestoreArguments:
     only_missing: bool
     delete_ephemerals: bool
     plan: bool
+    yes: bool
     other_ensemble: bool
     keep_log: bool
     replace: bool
@@ -154,6 +163,7 @@ class RestoreArguments:
     help="With --path or --live: delete conflicting ephemeral znodes, even held locks.",
 )
 @options.plan()
+@options.yes("With --live: do not ask for confirmation on a terminal.")
 @click.option("--other-ensemble", is_flag=True, help="Accept data from another ensemble.")
 @click.option(
     "--keep-log",
@@ -188,7 +198,7 @@ def restore(**values: Any) -> None:
     latest state by default.
 
     With --path or --live, the server must be running, and the changes are applied to its ensemble
-    as ordinary transactions.
+    as ordinary transactions. On a terminal, --live asks before it changes or deletes znodes.
 
     Otherwise the server must be stopped. If it already has data, specify --replace or --keep-log.
     Nothing is deleted: the old files are moved to a replaced-* directory in dataDir, and `zkd
@@ -287,6 +297,8 @@ def _restore_source(args: RestoreArguments) -> None:
 def _restore_running(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
     request = args.request(server)
     with past_of(source, request, plan=args.plan, quiet=args.as_json) as past:
+        if args.path is None and not (args.plan or args.yes) and options.has_terminal():
+            confirm_plan(past, request)
         (show_plan if args.plan else restore_live)(past, request, args.as_json)
 
 

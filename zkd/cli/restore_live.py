@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from itertools import islice
 from typing import Any, Final
 
@@ -93,6 +94,17 @@ def print_plan(
         _print_remains("would still be different:", plan.remains, limit)
     if refusal is not None:
         terminal.tell(f"warning: this restore would currently be refused: {refusal}")
+
+
+def confirm_plan(past: PastTree, request: Request) -> None:
+    """Show a plan that changes or deletes znodes, and ask. The question concerns the state to
+    restore, so clients may write before the answer. Raises Abort and OperatorError."""
+    with live.previewed(past, request) as preview, redirect_stdout(sys.stderr):
+        counts = preview.plan.counts
+        if preview.refusal is not None or not (counts[CHANGE] or counts[DELETE]):
+            return
+        print_plan(preview, as_json=False, limit=LINES_SHOWN)
+    options.confirm("Revert the znodes of all applications?", "add --yes")
 
 
 def restore_live(past: PastTree, request: Request, as_json: bool) -> None:

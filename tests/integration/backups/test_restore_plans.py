@@ -7,6 +7,7 @@ import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +17,11 @@ from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
 from tests.harness.admin import ON, Api, port_of
+from tests.harness.commands import on_terminal
 from tests.harness.errors import assert_fails
 from tests.harness.servers import write_config
 from tests.harness.waiting import until
+from tests.integration.backups.undoing import answering_on_terminal
 from tests.integration.conftest import RunZkd
 from zkd.cli.restore_live import EFFECTS
 from zkd.ops.restore.consequences import Gain, WidenedAcl
@@ -250,3 +253,21 @@ def test_the_plan_refuses_what_a_replacement_refuses(
     restore = "restore", *source, "--data", data, "--replace"
     for result in (run_zkd(*restore, "--plan"), run_zkd(*restore)):
         assert_fails(result, code)
+
+
+def test_a_terminal_is_asked_before_the_whole_tree_is_reverted(
+    zookeeper: Server, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = zookeeper.client()
+    client.create("/early")
+    options = "--live", "--at", client.last_zxid
+    restore = partial(answering_on_terminal, monkeypatch, zookeeper, command="restore")
+    client.create("/late")
+    status, text = restore("n", *options)
+    assert (status != 0, "delete /late" in text, bool(client.exists("/late"))) == (True,) * 3
+    assert restore("y", *options)[0] == 0
+    until(lambda: not client.exists("/late"))
+    for run, more in ((on_terminal, ["--yes"]), (run_zkd, [])):  # a script is not asked
+        client.create("/late")
+        assert run("restore", "--data", zookeeper.data_dir, *options, *more)[0] == 0
+        until(lambda: not client.exists("/late"))

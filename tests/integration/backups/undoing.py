@@ -18,6 +18,7 @@ def answering_on_terminal(
     answers: str,
     *arguments: object,
     meanwhile: Callable[[], object] = lambda: None,
+    command: str = "undo",
 ) -> tuple[int, str]:
     """Run the command on a terminal, and type the comma-separated answers. `meanwhile` is called
     while the command waits for each of them."""
@@ -29,7 +30,7 @@ def answering_on_terminal(
 
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("click.termui.visible_prompt_func", prompt)
-    status, lines = on_terminal("undo", *arguments, "--data", server.data_dir, columns=200)
+    status, lines = on_terminal(command, *arguments, "--data", server.data_dir, columns=200)
     assert not waiting, lines
     return status, "\n".join(lines)
 
