@@ -7,7 +7,9 @@ import re
 from contextlib import closing
 from pathlib import Path
 
-from tests.harness.ensemble import Ensemble, copy_data
+import pytest
+
+from tests.harness.ensemble import Ensemble, copy_data, lines
 from tests.harness.errors import assert_fails
 from tests.harness.servers import Server
 from tests.harness.waiting import until
@@ -37,6 +39,31 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
             False,
             0,
         )
+
+
+@pytest.mark.parametrize("is_observer", [False, True])
+def test_a_server_that_follows_without_being_a_member_is_named(
+    run_zkd: RunZkd, is_observer: bool
+) -> None:
+    with Ensemble(3) as ensemble:
+        hosts = ",".join(server.hosts for server in ensemble.servers.values())
+
+        def named() -> list[str]:
+            shown = json.loads(run_zkd("ensemble", hosts, "--json")[1])["members"]
+            pairs = (zip(one["problems_codes"], one["problems"], strict=True) for one in shown)
+            return [text for own in pairs for code, text in own if code == "unlisted_server"]
+
+        assert not named()
+        ensemble.lines |= lines([], [47]) if is_observer else lines([47])
+        ensemble.put(47)
+        ensemble.start(47)
+        [text] = until(named)
+        assert re.search(r"\b47\b.*127\.0\.0\.1", text)
+        for command in ("ensemble", "doctor"):
+            status, printed = run_zkd(command, hosts)
+            assert (status, text in printed) == (0, True), printed
+        ensemble.kill(47)
+        until(lambda: not named())
 
 
 def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zkd: RunZkd) -> None:

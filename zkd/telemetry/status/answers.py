@@ -110,6 +110,8 @@ class Peer(TypedDict):
     """The code of `hindrance`. zkd 1.1 and earlier do not send it."""
     full_member: NotRequired[int]
     """While growth is refused: the ID of the server whose volume the tree has filled."""
+    unlisted: NotRequired[list[str]]
+    """The ID and the address of each learner of this server that is not a member."""
     zxid: int
     node_count: int
     session_count: NotRequired[int]
@@ -207,6 +209,10 @@ class Gathered:
         if self.peer is not None and (member := self.peer.get("full_member")) is not None:
             who = "this server" if self.peer["mode"] == "standalone" else f"server {member}"
             found.append(Reason("tree_full", f"the tree has no room to grow on the disk of {who}"))
+        if self.peer is not None and (unlisted := self.peer.get("unlisted")):
+            more = f" and {len(unlisted) - 1} more" if unlisted[1:] else ""
+            text = f"the tree is replicated to a server that is not a member: {unlisted[0]}{more}"
+            found.append(Reason("unlisted_server", text))
         return found
 
     @property

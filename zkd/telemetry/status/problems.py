@@ -69,6 +69,7 @@ _PAGES: Final = {
     "task_failing": "admin.md",
     "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",
+    "unlisted_server": "sasl.md",
     "clock_skew": "ensembles.md",
     "sequence_ceiling": "metrics.md",
     "tenant_near_limit": "tenants.md",
@@ -196,6 +197,9 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
             yield Problem(
                 CRITICAL, "tree_full", text, "Delete znodes, or add disk space.", "disk-full"
             )
+        elif code == "unlisted_server":
+            action = "Add that server, or stop it. TLS or SASL between servers keeps strangers out."
+            yield Problem(WARNING, "unlisted_server", f"{complaint.capitalize()}.", action, None)
         else:
             text = f"The server reports that {complaint}."
             yield Problem(

@@ -136,6 +136,18 @@ def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> di
     return {"membership": core.state.committed.text(), "observers": observers}
 
 
+def unlisted(core: QuorumPeer, links: Mapping[int, Link]) -> list[str]:
+    """Describe the learners of this server that are not members. They get the tree all the same."""
+    members = core.state.committed.servers
+    return [
+        f"server {learner.sid} at {link.where}"
+        for learner in Followers(core).links()
+        if learner.sid is not None
+        and learner.sid not in members
+        and (link := links.get(learner.conn)) is not None
+    ]
+
+
 class Followers:
     """Counts the learners of a leader or observer master. Counts are None in other roles."""
 
@@ -305,6 +317,8 @@ class MemberStatus:
         answer |= statistics(core, read_only=self._is_read_only()) | {"serving": service.begun}
         if core.serving and core.server_state is not ServerState.LEADING:
             answer["fed_by"] = self._network.connector.learner_master
+        if others := unlisted(core, self._network.links.by_number):
+            answer["unlisted"] = others
         if service.leads:
             answer["proposal_sizes"] = self._metrics.proposal_sizes
         elif core.server_state is ServerState.OBSERVING:
