@@ -337,6 +337,14 @@ groups:
           summary: "{{ $labels.scheme }} logins on {{ $labels.instance }} fail or are at risk"
           action: "run zkd config check CONFIG --connect on that host: it asks the directory or the provider"
           runbook: docs/runbooks/logins-fail.md
+      - alert: ZkdAuditFails
+        expr: increase(zkd_audit_dropped_total[10m]) > 0 or zkd_audit_stalled > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the audit sink {{ $labels.sink }} on {{ $labels.instance }} has lost events or makes no progress"
+          action: "the server log gives the reason; check the sink's disk or receiver"
+          runbook: docs/runbooks/audit-log.md
       - alert: ZkdCertificateEnds
         expr: zkd_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}

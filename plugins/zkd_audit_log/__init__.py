@@ -4,8 +4,8 @@
 
 Failures have the level ERROR. Fields that do not apply are omitted. Backslashes and unprintable
 characters in values are escaped (`zkd.base.escape`), so that a client cannot forge or hide part of
-a line. All processes append to the same file, with one write per line. The file is rotated
-(`audit.log` to `audit.log.1`, and so on) under a lock.
+a line. All processes append to the same file, with whole lines in each write. The file is
+rotated (`audit.log` to `audit.log.1`, and so on) under a lock.
 (`org.apache.zookeeper.audit.AuditEvent`, `Slf4jAuditLogger`, the appender RFAAUDIT of logback.xml)
 
 Settings: `plugin.audit.log.file` (zookeeper_audit.log in dataLogDir or dataDir), `.maxBytes`
@@ -19,7 +19,7 @@ import fcntl
 import os
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -83,10 +83,21 @@ class AuditFile(AuditSink):
         """The status of the previous file, whose owner, group and mode a new file inherits."""
 
     def write(self, event: AuditEvent) -> None:
-        data = (self._line(event) + "\n").encode("utf-8", "backslashreplace")
-        file = self._current()
-        if self._max_bytes and 0 < os.fstat(file).st_size > self._max_bytes - len(data):
-            file = self._roll(len(data))
+        self.write_many([event])
+
+    def write_many(self, events: Sequence[AuditEvent]) -> None:
+        lines = [(self._line(event) + "\n").encode("utf-8", "backslashreplace") for event in events]
+        file, data = self._current(), b"".join(lines)
+        if not self._max_bytes or os.fstat(file).st_size + len(data) <= self._max_bytes:
+            self._append(file, data)
+            return
+        for line in lines:
+            file = self._current()
+            if 0 < os.fstat(file).st_size > self._max_bytes - len(line):
+                file = self._roll(len(line))
+            self._append(file, line)
+
+    def _append(self, file: int, data: bytes) -> None:
         if os.write(file, data) != len(data):
             raise OSError(f"{self._path}: a line was only partly written")
 

@@ -112,8 +112,9 @@ RECEIVE_BUFFERS: Final = Bound(32, 1024 * MIB)
 distant clients keep growing."""
 BULKY_WRITES: Final = Bound(256, 2 * MIB)
 """Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
-AUDIT_EVENTS: Final = Bound(128, 64 * MIB)
-"""The text of the events that wait for an audit sink. Further events are dropped and counted."""
+AUDIT_EVENTS: Final = Bound(64, 64 * MIB)
+"""The events that wait for an audit sink. Writes wait, but those in flight add their events. If the
+sink makes no progress, further events are dropped and counted, as are those of reads from half."""
 AUDIT_DEPARTED: Final = Bound(64, 32 * MIB)
 """The unanswered writes of closed connections, kept for the audit. The oldest are not audited."""
 

@@ -784,8 +784,8 @@ class AuditEvent:
 class AuditSink(ABC):
     """A destination for audit events. Runs in its own thread in each front-end.
 
-    A blocking sink does not slow down clients. Its queue is bounded, and events that do not fit are
-    dropped, counted and logged.
+    Writes wait for a sink that is slow, but not for one that has stored nothing for 2 s. The queue
+    of such a sink is bounded, and events that do not fit are dropped, counted and logged.
     """
 
     name: str
@@ -793,6 +793,12 @@ class AuditSink(ABC):
     @abstractmethod
     def write(self, event: AuditEvent) -> None:
         """Store one event. An exception is logged and counted, and this sink loses the event."""
+
+    def write_many(self, events: Sequence[AuditEvent]) -> None:
+        """Store several events in their order. Override this method if one call for all is cheaper;
+        otherwise it gets one event at a time. After an exception, all of them count as lost."""
+        for event in events:
+            self.write(event)
 
     def close(self) -> None:
         """Release resources. Called when the process stops."""

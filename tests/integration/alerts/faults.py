@@ -614,6 +614,18 @@ def history_short(lab: Lab) -> None:
     lab.monitor()
 
 
+@fault("AuditFails")
+def audit_fails(lab: Lab) -> None:
+    """a directory is in place of the audit log"""
+    log = lab.folder / "audit.log"
+    client = writer(lab, lab.server({"audit.enable": "true", "plugin.audit.log.file": log}))
+    until(lambda: "znode=/a" in log.read_text())
+    lab.monitor()
+    log.unlink()
+    log.mkdir()
+    lab.repeat(lambda: client.ask(wire.SET_DATA, SET), 0.1)
+
+
 @fault("CertificateEnds")
 def short_certificate(lab: Lab) -> None:
     """the server's certificate has three days left"""

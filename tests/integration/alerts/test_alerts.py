@@ -101,6 +101,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdHistoryShort": pair("zkd_history_shortfall_seconds", "60xN", "0x54 60xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
     "ZkdLoginTrouble": pair('zkd_auth_trouble{scheme="ldap"}', "2xN", "0xN"),
+    "ZkdAuditFails": pair('zkd_audit_dropped_total{sink="log"}', "0x50 1xN", "0x9 1xN"),
     "ZkdRevocationList": pair('zkd_revocation_problems{file="/c"}', "1xN", "0xN"),
     "ZkdCertificateEnds": pair('zkd_certificate_expiry_seconds{file="/c"}', "1.2e6xN", "1.3e6xN"),
     "ZkdFilesExposed": (
@@ -173,6 +174,9 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     expected = [(name, alert) for name in CASES for alert in (name, *ALSO.get(name, ()))]
     ensembles["no list"] = {"zkd_revocation_list_misses_total": "0x50 1xN"}
     expected.append(("no list", "ZkdRevocationList"))
+    ensembles["stalled"] = {'zkd_audit_stalled{sink="log"}': "0x55 1xN"}
+    ensembles["stalled once"] = {'zkd_audit_stalled{sink="log"}': "0x59 1"}
+    expected.append(("stalled", "ZkdAuditFails"))
     ensembles["1.1.0"] = {"leader_unavailable_time_count": FOUR}
     expected.append(("1.1.0", "ZkdLeaderFlaps"))
     ensembles["older"] = {"zkd_leaderless_seconds_total": "0+30xN", "up": "1xN"}

@@ -275,6 +275,7 @@ def test_a_sink_that_is_missing_is_said_and_clients_are_served() -> None:
         server.client().create("/a")
         until(lambda: "audit.off" in server.log.read_text())
         until(lambda: "audit.nowhere" in server.log.read_text())
+        assert words.metric(server.port, "none_zkd_audit_stalled") >= 1
 
 
 def paths(server: Server, operation: str) -> list[str]:

@@ -163,6 +163,7 @@ STATES: dict[str, Callable[[Machine], None]] = {
 def test_every_page_has_its_state() -> None:
     pages = {path.stem for path in (ROOT / "docs" / "runbooks").glob("*.md")}
     elsewhere = {"logins-fail"}  # tests/integration/logins/test_trouble.py has its directory
+    elsewhere.add("audit-log")  # tests/integration/monitoring/test_audit_backlog.py has its states
     assert pages - {"README", "on-call"} - elsewhere == set(STATES)
 
 

@@ -1,4 +1,4 @@
-"""Audit: the queue that never blocks, and the file's lines."""
+"""Audit: the queues of the sinks, and the file's lines."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from zkd.base.system import rights
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.telemetry.audit.sinks import AuditDispatcher, acl_text
+from zkd.telemetry.audit.sinks import EVENT_BYTES, STALL_S, AuditDispatcher, acl_text
+from zkd.telemetry.metrics.instruments import CounterSet
 
 DEADLINE_S = 20.0
 EVENT = AuditEvent(
@@ -76,37 +77,76 @@ def test_every_sink_gets_every_event_in_order_and_stop_writes_out_the_queue() ->
     assert all(sink.closed for sink in sinks)
 
 
-def test_the_queue_of_a_sink_holds_few_long_paths() -> None:
+def test_the_queue_of_a_sink_holds_few_long_paths_of_reads() -> None:
     sink, long = Sink("blocked"), replace(EVENT, znode="/" + "x" * (1 << 20))
     sink.gate.clear()
-    dispatcher = AuditDispatcher([loaded(sink)])
+    dispatcher = AuditDispatcher([loaded(sink)], queue_bytes=8 << 20)
     for _ in range(50):
-        dispatcher.emit(long)
+        dispatcher.offer(long)
+    assert dispatcher.dropped == 46
+    assert dispatcher.admits_write(0)
     sink.gate.set()
-    queued = 50 - dispatcher.dropped
-    assert 4 <= queued <= 5
-    await_(partial(has, sink, queued))
-    dispatcher.emit(long)
     dispatcher.stop(DEADLINE_S)
-    assert len(sink.seen) == queued + 1
+    assert len(sink.seen) == 4
+
+
+def test_a_transaction_beyond_the_queue_is_kept_and_writes_wait_for_it() -> None:
+    sink = Sink()
+    sink.gate.clear()
+    dispatcher = AuditDispatcher([loaded(sink)], queue_bytes=10 * EVENT_BYTES)
+    for _ in range(1000):
+        dispatcher.emit(EVENT)
+    dispatcher.tick(STALL_S / 2)
+    assert not dispatcher.admits_write(0)
+    sink.gate.set()
+    await_(lambda: dispatcher.admits_write(0))
+    dispatcher.stop(DEADLINE_S)
+    assert (len(sink.seen), dispatcher.dropped) == (1000, 0)
+
+
+def test_writes_get_half_of_the_rate_of_a_sink_that_lags() -> None:
+    turns = threading.Semaphore(0)
+
+    class Slow(Sink):
+        def write(self, event: AuditEvent) -> None:
+            assert turns.acquire(timeout=DEADLINE_S)
+            time.sleep(0.001)
+            super().write(event)
+
+    sink = Slow()
+    dispatcher = AuditDispatcher([loaded(sink)])
+    for _ in range(2000):
+        dispatcher.emit(EVENT)
+    assert not dispatcher.admits_write(0)
+    turns.release(20)
+    await_(lambda: dispatcher.admits_write(9))
+    assert not dispatcher.admits_write(10)
+    for _ in range(10):
+        dispatcher.emit(EVENT)
+    assert not dispatcher.admits_write(0)
+    turns.release(2000)
+    dispatcher.stop(0)
 
 
 def test_a_sink_that_blocks_loses_its_own_events_only_and_that_is_counted() -> None:
     blocked, good, faults = Sink("blocked"), Sink("good"), PluginFaults()
     blocked.gate.clear()
-    dropped: list[str] = []
-    dispatcher = AuditDispatcher(
-        [loaded(blocked), loaded(good)], faults=faults, queue_max=10, on_drop=dropped.append
-    )
+    dropped = CounterSet()
+    sinks = [loaded(blocked), loaded(good)]
+    room = 10 * EVENT_BYTES
+    dispatcher = AuditDispatcher(sinks, faults=faults, queue_bytes=room, on_drop=dropped.add)
     for n in range(50):
         dispatcher.emit(replace(EVENT, znode=f"/{n}"))
         await_(partial(has, good, n + 1))
-    assert 39 <= dispatcher.dropped <= 40
-    assert set(dropped) == {"blocked"}
-    assert faults.counts == {("audit.blocked", "dropped"): dispatcher.dropped}
+        dispatcher.tick(STALL_S)
+    await_(lambda: dispatcher.stalled() == {"blocked": 1, "good": 0})
+    assert dispatcher.admits_write(0)
+    assert dropped.values == {"blocked": 40, "good": 0}
+    assert faults.counts == {("audit.blocked", "dropped"): 40}
     blocked.gate.set()
+    await_(lambda: dispatcher.stalled() == {"blocked": 0, "good": 0})
     dispatcher.stop(DEADLINE_S)
-    assert len(blocked.seen) == 50 - dispatcher.dropped
+    assert len(blocked.seen) == 10
 
 
 def test_a_sink_that_raises_is_counted_and_asked_again() -> None:
@@ -118,7 +158,7 @@ def test_a_sink_that_raises_is_counted_and_asked_again() -> None:
     sink.fails = False
     dispatcher.emit(EVENT)
     dispatcher.stop(DEADLINE_S)
-    assert sink.seen == [EVENT]
+    assert (sink.seen, dispatcher.dropped) == ([EVENT], 1)
 
 
 def test_a_sink_that_does_not_end_is_left_behind_and_named() -> None:
@@ -323,3 +363,16 @@ def test_the_default_rotation_fits_a_tenth_of_the_volume(
         sink.write(EVENT)
     sink.close()
     assert (sum(path.stat().st_size for path in tmp_path.iterdir()) <= 5000) == rotates
+
+
+@pytest.mark.parametrize("batch", [1, 7, 64])
+def test_a_batch_is_rotated_as_single_lines_are(batch: int, tmp_path: Path) -> None:
+    events = [replace(EVENT, znode=f"/{n}") for n in range(128)]
+    single, batched = (file_sink(tmp_path / name, max_bytes=2000, backups=50) for name in "ab")
+    for event in events:
+        single.write(event)
+    for start in range(0, len(events), batch):
+        batched.write_many(events[start : start + batch])
+    files = [{path.suffix: path.read_text() for path in tmp_path.glob(f"{n}*")} for n in "ab"]
+    assert files[0] == files[1]
+    assert len(files[0]) > 10

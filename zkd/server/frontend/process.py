@@ -126,8 +126,8 @@ class FrontEndProcess:
         """Build the parts that exchange requests, transactions and leases with the peer."""
         launch = self.child.launch
         self.writes = WriteQueue(
-            self.config, launch, self.grant, self.replica, self.to_peer, self.metrics,
-            is_audited=self.reporters.audit is not None,
+            self.config, launch, self.loop, self.grant, self.replica, self.to_peer, self.metrics,
+            self.reporters.audit,
         )
         self.from_peer = FromPeer(
             self.child.name, launch, self.log, self.clients, self.grant, self.replica,
@@ -491,6 +491,8 @@ class FrontEndProcess:
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self.commits.read_newest_tree()
         self._follow_tree_file()
+        if self.reporters.audit is not None:
+            self.reporters.audit.tick(self._tick_s)
         self.writes.tick()
         slows_reads = self.replica.started and self.replica.view.needs_flush
         if self._storage is not None and (slows_reads or self.writes.needs_flush()):
@@ -522,7 +524,9 @@ class FrontEndProcess:
         self.handshakes.end_overdue_waits(now)
         is_stalled = self.applied.zxid == self._applied_at_tick and self.to_peer.in_flight > 0
         self._applied_at_tick = self.applied.zxid
-        if self.writes.outlasts_roles and (is_stalled or self.writes.paused):
+        if self.writes.awaits_audit and not self.resumption.waits:
+            self.resumption.reassure(now, patiently=True)
+        elif self.writes.outlasts_roles and (is_stalled or self.writes.paused):
             self.resumption.reassure(now)
 
     # -- beginning and end ---------------------------------------------------------------------

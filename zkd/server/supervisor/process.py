@@ -64,6 +64,9 @@ from zkd.telemetry.metrics import descriptors
 STOP_LIMIT_S = 1.7
 """The seconds that each kind of child has to stop before it is killed. The sum for all kinds stays
 below the 10 s that the systemd unit and Docker allow."""
+AUDIT_STOP_S = 2.5
+"""The further seconds in which front-ends may write their queued audit events. The sum with these
+stays below 10 s too."""
 STORAGE_PATIENCE = 3
 """The factor on the watchdog's heartbeat timeout for storage, which may wait for the disk."""
 LONG_START_S = 2.0
@@ -626,7 +629,8 @@ class Supervisor:
 
     def _stop(self, kinds: Iterable[str]) -> None:
         for kind in kinds:
-            deadline = time.monotonic() + STOP_LIMIT_S
+            audits = kind == "frontend" and self.config.audit_enable
+            deadline = time.monotonic() + STOP_LIMIT_S + (AUDIT_STOP_S if audits else 0.0)
             group = [worker for worker in self.workers if worker.kind == kind and worker.pid]
             for worker in group:
                 worker.send(stop=True)

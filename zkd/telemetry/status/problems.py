@@ -145,7 +145,7 @@ class Symptoms:
 def problems(symptoms: Symptoms) -> list[Problem]:
     """Return all problems that the symptoms show, the critical ones first."""
     rules = (_of_service, _of_data, _of_members, _of_logins, _of_resources, _of_backups,
-             _of_tasks, _of_limits, _of_load)  # fmt: skip
+             _of_audit, _of_tasks, _of_limits, _of_load)  # fmt: skip
     found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
@@ -367,6 +367,18 @@ def _of_backups(seen: Symptoms) -> Iterator[Problem]:
         text = "The last verification of the backup failed."
         action = "Run `zkd backup verify`, and check its error message."
         yield Problem(WARNING, "backup_damaged", text, action, "backup-fails")
+
+
+def _of_audit(seen: Symptoms) -> Iterator[Problem]:
+    action = "Check the log, and the sink's disk or receiver."
+    for sink, frontends in _by_label(seen, "zkd_audit_stalled").items():
+        if frontends:
+            text = f"The audit log makes no progress (sink: {sink})."
+            yield Problem(WARNING, "audit_stalled", text, action, "audit-log")
+    for sink, count in _by_label(seen, "zkd_audit_dropped_total").items():
+        if count:
+            text = f"The audit sink {sink} has lost {count:,.0f} events since startup."
+            yield Problem(WARNING, "audit_dropped", text, action, "audit-log")
 
 
 def _of_tasks(seen: Symptoms) -> Iterator[Problem]:

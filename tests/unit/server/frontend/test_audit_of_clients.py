@@ -83,6 +83,22 @@ def test_the_events_for_a_blocked_sink_are_bounded_in_bytes(begin: Begin, sink: 
     assert 4 <= len(events(front, sink)) <= 6
 
 
+def test_only_audited_writes_wait_for_a_sink(begin: Begin, sink: Memory) -> None:
+    front = begin(**SMALL)
+    writer, other = front.client(), front.client()
+    creates = [(wire.CREATE, wire.create(f"/{n}", b"", wire.OPEN, 0)) for n in range(300)]
+    with sink.busy:
+        assert writer.ask(wire.MULTI, wire.multi(creates))[0] == 0
+        writer.request(wire.DELETE, wire.versioned("/0", -1))
+        assert front.peer.requests() == []
+        assert other.ask(wire.SYNC, wire.text("/"))[0] == 0
+        assert other.ask(wire.EXISTS, wire.watched("/0"))[0] == 0
+        assert other.ask(wire.CLOSE_SESSION)[0] == 0
+        assert writer.replies() == []
+    front.until(lambda: front.peer.work() or writer.transport.written)
+    assert events(front, sink)[301:] == [("delete", "success", "/0")]
+
+
 def test_the_writes_of_closed_connections_are_bounded_in_bytes(begin: Begin, sink: Memory) -> None:
     front = begin(**SMALL)
     for client in [front.client() for _ in range(20)]:

@@ -153,6 +153,17 @@ def test_a_server_that_has_just_started_predicts_no_full_disk() -> None:
     assert codes(Symptoms(metrics=metrics, uptime_ms=3_600_000)) == ["disk_full_soon"]
 
 
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [("zkd_audit_stalled", "audit_stalled"), ("zkd_audit_dropped_total", "audit_dropped")],
+)
+def test_an_audit_sink_that_stalls_or_loses_events_is_named(name: str, code: str) -> None:
+    metrics = {name: {"log": 0, "syslog": 1}}
+    [found] = problems(Symptoms(metrics=metrics))
+    assert (found.code, "syslog" in found.text) == (code, True)
+    assert problems(Symptoms(metrics=monitor(metrics))) == [found]
+
+
 def test_a_dump_and_mntr_show_the_same_limits() -> None:
     assert codes(Symptoms(metrics=near_limits(0.8))) == []
     dump = Symptoms(metrics=near_limits(0.95))

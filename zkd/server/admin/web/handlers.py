@@ -90,7 +90,7 @@ class Site:
     gate_threads: ThreadPoolExecutor = field(init=False)
 
     def __post_init__(self) -> None:
-        self.trail = Trail(self.config, self.log, self.schemes)
+        self.trail = Trail(self.config, self.log, self.schemes, self.metrics.registry)
         self.logins = AdminLogins(self.config, self.schemes)
         self.frontends = self.views.frontends
         self.buffers = Buffers(budget.ADMIN_QUEUE.of(self.config.memory_budget))

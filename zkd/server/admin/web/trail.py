@@ -21,8 +21,11 @@ from zkd.plugins.api import AuditEvent, Identity
 from zkd.server.admin.web.schemes import Schemes
 from zkd.telemetry.audit.sinks import AuditDispatcher
 from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 
 STOP_LIMIT_S: Final = 0.2
+REFUSALS_SHARE: Final = 0.5
+"""The part of a sink's queue that refusals may fill, so that they displace no command."""
 CODES: Final = {401: int(Err.AUTH_FAILED), 403: int(Err.NO_AUTH)}
 """HTTP status -> the code that a client of ZooKeeper gets for the same reason."""
 
@@ -47,10 +50,11 @@ class Done:
 class Trail:
     """The audit trail of the admin server. `write` is for the event loop, `stop` for its end."""
 
-    def __init__(self, config: Config, log: Log, schemes: Schemes) -> None:
+    def __init__(self, config: Config, log: Log, schemes: Schemes, registry: Metrics) -> None:
         self._config = config
         self._log = log
         self._schemes = schemes
+        self._dropped = registry.counter_set("zkd_audit_dropped_total")
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="audit trail")
         self._dispatcher: AuditDispatcher | None = None
 
@@ -85,20 +89,21 @@ class Trail:
             return
         if self._dispatcher is None:
             plugins = self._schemes.plugins()
-            self._dispatcher = AuditDispatcher(plugins.sinks, faults=plugins.faults)
-        self._dispatcher.emit(
-            AuditEvent(
-                done.operation,
-                "success" if done.succeeded else "failure",
-                time_ms,
-                user,
-                session=done.session,
-                ip=java_form(done.address),
-                znode=done.znode,
-                error=CODES.get(done.status, 0),
-                identities=who.identities if who is not None else (),
+            self._dispatcher = AuditDispatcher(
+                plugins.sinks, faults=plugins.faults, on_drop=self._dropped.add
             )
+        event = AuditEvent(
+            done.operation,
+            "success" if done.succeeded else "failure",
+            time_ms,
+            user,
+            session=done.session,
+            ip=java_form(done.address),
+            znode=done.znode,
+            error=CODES.get(done.status, 0),
+            identities=who.identities if who is not None else (),
         )
+        self._dispatcher.offer(event, REFUSALS_SHARE if denied else 1.0)
 
     def _stop(self) -> None:
         if self._dispatcher is not None:

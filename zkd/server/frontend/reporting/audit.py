@@ -1,8 +1,9 @@
 """Auditing in a front-end: each completed write becomes events for the audit sinks.
 
-Events are made on the event loop, in zxid order, and are queued; nothing waits for a sink. Unlike
-Apache ZooKeeper, zkd can also audit denied reads and failed logins (`audit.denied`), and all reads
-(`audit.reads`). Without `audit.enable`, no `Audit` exists.
+Events are made on the event loop, in zxid order, and are queued. While a sink is behind, writes
+wait in the `WriteQueue`. Unlike Apache ZooKeeper, zkd can also audit denied reads and failed logins
+(`audit.denied`), and all reads (`audit.reads`). These never wait. Without `audit.enable`, no
+`Audit` exists.
 
 Each write is audited once, by the front-end that forwarded it, even if its client has disconnected.
 Deleted ephemerals are audited by the front-end that forwarded the closeSession, or by front-end 1
@@ -44,8 +45,9 @@ from zkd.telemetry.audit.sinks import AuditDispatcher
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
 
-STOP_LIMIT_S: Final = 0.5
-"""The maximum time that a stopping front-end waits for the audit sinks to take queued events."""
+STOP_LIMIT_S: Final = 3.0
+"""The maximum time that a stopping front-end waits for the audit sinks to take queued events. It
+fits into the time that the supervisor allows (AUDIT_STOP_S)."""
 NAME_WAIT_S: Final = 1.0
 """The maximum wait at startup to look up the server's Unix user name. The fallback is the UID."""
 REQUEST_COST: Final = 200
@@ -69,6 +71,7 @@ def open_audit(
             reason="audit.enable=true, but no audit plugin can be used",
             refused=[f"{plugin.source}: {plugin.reason}" for plugin in plugins.refused],
         )
+        registry.gauge_set("zkd_audit_stalled", lambda: {"none": 1})
         return None
     return Audit(child, registry, auth, plugins)
 
@@ -86,8 +89,9 @@ class Audit:
         dropped = registry.counter_set("zkd_audit_dropped_total")
         room = budget.AUDIT_EVENTS.of(memory) // frontends
         self._dispatcher = AuditDispatcher(
-            plugins.sinks, faults=plugins.faults, text_bytes=room, on_drop=dropped.add
+            plugins.sinks, faults=plugins.faults, queue_bytes=room, on_drop=dropped.add
         )
+        registry.gauge_set("zkd_audit_stalled", self._dispatcher.stalled)
         self._emit = self._dispatcher.emit
         self.reads: bool = self._config.audit_reads
         """Whether every read is audited, and not only denied reads."""
@@ -102,7 +106,15 @@ class Audit:
     def _server_user(self) -> str:
         return self._own_name.get() or str(os.geteuid())
 
+    def tick(self, passed_s: float) -> None:
+        """Check the sinks for progress. `passed_s` is the planned time since the last call."""
+        self._dispatcher.tick(passed_s)
+
     # -- writes --------------------------------------------------------------------------------
+
+    def admits_write(self, in_flight: int) -> bool:
+        """Return whether the sinks can take the events of a write behind `in_flight` others."""
+        return self._dispatcher.admits_write(in_flight)
 
     def completed(self, client: ClientConnection, op: int, body: bytes, txn: Txn) -> None:
         """Audit a write whose transaction has been applied. `body` follows the RequestHeader."""
@@ -162,12 +174,13 @@ class Audit:
             who = self._who(client)
             result: AuditResult = "failure" if err else "success"
             fields = (READS.get(op, "read"), result, _now_ms(), who.user, who.session, who.ip, path)
-            self._emit(AuditEvent(*fields, error=err, identities=who.identities))
+            self._dispatcher.offer(AuditEvent(*fields, error=err, identities=who.identities))
 
     def login_failed(self, client: ClientConnection, scheme: str) -> None:
         if self._config.audit_denied:
             fields = (_now_ms(), scheme, client.session, java_form(client.address[0]))
-            self._emit(AuditEvent("authenticate", "failure", *fields, error=Err.AUTH_FAILED))
+            event = AuditEvent("authenticate", "failure", *fields, error=Err.AUTH_FAILED)
+            self._dispatcher.offer(event)
 
     def _who(self, client: ClientConnection) -> Who:
         described = self._describe(client.identities)

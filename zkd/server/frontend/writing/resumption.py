@@ -213,16 +213,18 @@ class Resumption:
             until = stale_at if self._timer is None else min(stale_at, ends_at)
             self._grant.deadline = until if self.kept else messages.NO_GRANT
 
-    def reassure(self, now: float) -> None:
+    def reassure(self, now: float, *, patiently: bool = False) -> None:
         """Send an unrequested ping reply to each client whose write has waited so long that the
-        client would soon time out. A client that keeps sending requests sends no pings itself."""
+        client would soon time out. A client that keeps sending requests sends no pings itself.
+        Unless `patiently`, stop after a session timeout, so that it tries another server."""
         for client in list(self._clients.sessions.values()):
             oldest = client.pending[0] if client.pending else None
             if not isinstance(oldest, states.Forwarded):
                 continue
             due_ms = rules.reassure_at(int(client.answered_at * 1000), client.timeout_ms)
             waited_ms = (now - oldest.arrived) * 1000
-            if now * 1000 >= due_ms and PING_AFTER_S * 1000 < waited_ms < client.timeout_ms:
+            has_hope = patiently or waited_ms < client.timeout_ms
+            if now * 1000 >= due_ms and waited_ms > PING_AFTER_S * 1000 and has_hope:
                 client.reply(-2, 0)
                 client.flush()
 

@@ -1,7 +1,7 @@
 """The writes of a front-end's clients on their way to the peer, and the limits that delay them.
 
 A write that must wait is queued here, and its socket is not read meanwhile. Earlier reads are
-answered as usual. Connections with queued writes take turns. A write waits for one of four reasons:
+answered as usual. Connections with queued writes take turns. A write waits for one of five reasons:
 
 - Too many requests are in flight (globalOutstandingLimit). This does not delay a connection that
   has no request at the peer.
@@ -9,10 +9,12 @@ answered as usual. Connections with queued writes take turns. A write waits for 
 - The write is a large multi, and its connection already has one at the peer (`LargeMultis`).
 - Too much memory is taken by changes that are not yet in the tree file. Large multis wait first.
   When memory is full, each connection may send one more write, and its next write waits.
+- The write will be audited, and an audit sink is behind (zkd/telemetry/audit/sinks.py).
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from typing import Final
 
@@ -27,8 +29,10 @@ from zkd.server.frontend.connections.states import Forwarded
 from zkd.server.frontend.flow.limits import LargeRequestBudget
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.audit import Audit
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.telemetry.audit.events import OPERATIONS
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.multi import is_extended, may_remove_subtrees
 
@@ -48,6 +52,9 @@ BULKY: Final = 8 << 10
 BULKY_SHARE: Final = 4
 """Bulky writes wait while changes not yet in the tree file take 1/BULKY_SHARE of `cache.bytes`.
 This leaves room for two flushes of the tree file, and for storage's own copy of the data."""
+AUDIT_CHECK_S: Final = 0.005
+"""The interval at which writes that wait for an audit sink are checked. It is far below the work
+that the sink has queued then, so the sink is never idle."""
 
 
 class QueuedWrite:
@@ -138,12 +145,12 @@ class WriteQueue:
         self,
         config: Config,
         launch: int,
+        loop: asyncio.AbstractEventLoop,
         grant: Grant,
         replica: Replica,
         to_peer: ToPeer,
         metrics: FrontEndMetrics,
-        *,
-        is_audited: bool,
+        audit: Audit | None,
     ) -> None:
         self.in_flight_max = 1
         """This front-end's share of globalOutstandingLimit."""
@@ -151,6 +158,8 @@ class WriteQueue:
         """Whether connections may stay open through an election, so that writes may be resent."""
         self.paused: set[ClientConnection] = set()
         """The connections that are not read because of a queued write or too many requests."""
+        self.awaits_audit = False
+        """Whether a write waits for an audit sink, so that a timer is set to check again."""
         self.large = LargeRequestBudget(config)
         # A member's peer sends only committed transactions, and would be idle until the commit.
         self.multis = LargeMultis(launch, 2 if config.distributed else 1)
@@ -171,7 +180,11 @@ class WriteQueue:
         self._replica = replica
         self._to_peer = to_peer
         self._metrics = metrics
-        self._is_audited = is_audited
+        self._loop = loop
+        self._audit = audit
+        self._is_audited = audit is not None
+        self._audited_in_tick = 0
+        """The audited writes since the last tick. Other requests in flight cause no events."""
         self.configure(config)
 
     def configure(self, config: Config) -> None:
@@ -254,6 +267,9 @@ class WriteQueue:
             return True
         if op == Op.CLOSE_SESSION:
             return False
+        if self._is_audited and op in OPERATIONS and (self.awaits_audit or self._audit_lags()):
+            self._metrics.throttle_waits.value += 1
+            return True
         if not self._exceeds_in_flight(client, xid, body):
             if op == Op.SYNC or not self._is_memory_full():
                 return False
@@ -262,6 +278,21 @@ class WriteQueue:
                 return False
         self._metrics.throttle_waits.value += 1
         return True
+
+    def _audit_lags(self) -> bool:
+        """Return whether an audited write must wait for a sink. If so, check again soon."""
+        in_flight = min(self._to_peer.outstanding(), self._audited_in_tick)
+        if self._audit is None or self._audit.admits_write(in_flight):
+            self._audited_in_tick += 1
+            return False
+        if not self.awaits_audit:
+            self.awaits_audit = True
+            self._loop.call_later(AUDIT_CHECK_S, self._check_audit)
+        return True
+
+    def _check_audit(self) -> None:
+        self.awaits_audit = False
+        self.release()
 
     def _exceeds_in_flight(self, client: ClientConnection, xid: int, body: bytes) -> bool:
         """Return whether a write must wait for globalOutstandingLimit or for `BulkyBudget`."""
@@ -308,6 +339,7 @@ class WriteQueue:
 
     def tick(self) -> None:
         self._bulky.let_one_pass()
+        self._audited_in_tick = 0
         if self._queued:
             self.release()
 
@@ -346,6 +378,8 @@ class WriteQueue:
         while queue and sent < limit:
             write = queue[0]
             if self._exceeds_in_flight(client, write.xid, write.body):
+                break
+            if self._is_audited and write.op in OPERATIONS and self._audit_lags():
                 break
             if _is_large_multi(write.op, write.body):
                 unsent = sum([_is_large_multi(later.op, later.body) for later in queue])
