@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -25,7 +26,14 @@ from zkd.ops.client.target import Target
 from zkd.ops.local.processes import committed_of
 from zkd.ops.local.purging import KINDS, give_up
 from zkd.ops.local.replaying import passing_damage
-from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, purge_by_hand, take
+from zkd.ops.snapshots.taking import (
+    DEFAULT_FORMAT,
+    FOLDER,
+    manual_snapshots,
+    purge_by_hand,
+    remove_named,
+    take,
+)
 from zkd.storage.stagger import wait_for_slot
 
 
@@ -104,29 +112,60 @@ def _wait_for_slot(config: Config) -> None:
 @options.server()
 @options.option(
     "--retain", "count", old=["-n", "--count"], type=click.IntRange(min=1), metavar="N",
-    help="Keep only the N newest snapshots of each format, regardless of the configuration. Also "
-    "removes manual snapshots.",
+    help="Keep only the N newest snapshots of each format, and the manual snapshots that are "
+    "younger than snapshot.keep.manual.",
+)  # fmt: skip
+@click.option(
+    "--remove", "names", multiple=True, metavar="NAME",
+    help="Remove this snapshot, even a manual one, and nothing else. Can be repeated.",
 )  # fmt: skip
 @options.plan("Show what would be removed; change nothing.")
-@options.as_json("Print a JSON object with plan, removed, bytes and given_up.")
-def purge(target: Target, count: int | None, plan: bool, as_json: bool) -> None:
-    """Free disk space on a running or stopped server.
+@options.as_json(
+    "Print a JSON object with plan, removed, bytes, given_up, given_up_files and kept_manual."
+)
+def purge(
+    target: Target, count: int | None, names: tuple[str, ...], plan: bool, as_json: bool
+) -> None:
+    """Free disk space on a running or stopped server, and list the removed files.
 
     Without --retain, autopurge.snapRetainCount and snapshot.keep.* determine which snapshots are
-    kept, even if automatic purging is disabled. The tree file and the log shrink, and files
-    beyond their share of the volume are given up.
+    kept, even if automatic purging is disabled. The tree file and the log shrink. If the volume is
+    short of space, older history and further automatic snapshots are given up, but not the last day
+    of history. A manual snapshot is removed only by --remove, or after snapshot.keep.manual.
 
     The installed service is the default server only with --plan.
     """
+    if names and count is not None:
+        raise click.UsageError("--remove and --retain cannot be combined")
     config = target.files if plan else target.files_to_alter
-    sizes = purge_by_hand(config, count, plan=plan)
-    given_up = give_up(config, plan=plan)
-    total = sum(sizes.values())
-    report = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total, "given_up": given_up}
+    if names:
+        removed = remove_named(config, names, plan=plan)
+        given_up, files = dict.fromkeys(KINDS, 0), dict[Path, int]()
+    else:
+        removed = purge_by_hand(config, count, plan=plan)
+        given_up, files = give_up(config, plan=plan)
+    kept = [path for path in manual_snapshots(config.data_dir) if path not in removed]
+    report = {
+        "plan": plan,
+        "removed": list(map(str, removed)),
+        "bytes": sum(removed.values()),
+        "given_up": given_up,
+        "given_up_files": [str(path) for path in files if path not in removed],
+        "kept_manual": list(map(str, kept)),
+    }
+    options.print_result(as_json, report, *_purge_lines(removed | files, given_up, kept, plan=plan))
+
+
+def _purge_lines(
+    files: Mapping[Path, int], given_up: Mapping[str, int], kept: Sequence[Path], *, plan: bool
+) -> list[str]:
     done = "would be removed" if plan else "removed"
-    lines = [f"{done}: {printable(str(path))}" for path in sizes]
+    lines = [f"{done}: {printable(str(path))}" for path in files]
+    lines += [f"kept, because it is manual: {printable(str(path))}" for path in kept]
     verb = "would give up about" if plan else "gave up"
     lines += [f"{verb} {size} bytes of {KINDS[kind]}" for kind, size in given_up.items() if size]
-    options.print_result(
-        as_json, report, *lines, f"{plural(len(sizes), 'snapshot')} {done}, {total} bytes"
-    )
+    snapshots = sum(path.parent.name == FOLDER for path in files)
+    counted = plural(snapshots, "snapshot")
+    if snapshots < len(files):
+        counted += f" and {plural(len(files) - snapshots, 'history file')}"
+    return [*lines, f"{counted} {done}, {sum(files.values())} bytes"]

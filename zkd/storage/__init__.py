@@ -7,6 +7,7 @@
     repair/       recovery at startup, `zkd check`, and lost or damaged files
     snapshots/    snapshot files, and the restore of a stopped server
     apache/       Apache ZooKeeper's snapshots and logs
+    aging.py      the age by which the history, backups and manual snapshots expire
     files.py      the names of all files; formats.py has their tables
     database.py   SQLite connections and WALs
 

@@ -24,6 +24,7 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.backup.destination import destination_of
 from zkd.ops.backup.sending import Sender
+from zkd.storage.aging import ClockWatch
 from zkd.storage.files import HISTORY_NAME, find_log, tree_path
 from zkd.storage.txnlog.log import LogWriter
 from zkd.telemetry.logs.event_feed import Feed
@@ -106,7 +107,7 @@ class _Member:
             recording.add_snapshot(timeline, self._config, limits)
         while list(self._merger.steps(limits, timeline.files[-1].last_ms + HOUR)):
             continue
-        recording.trim(timeline.store, timeline.name, limits)
+        recording.trim(timeline.store, timeline.name, limits, ClockWatch().read())
 
     def _log(self) -> closing[LogWriter]:
         path = find_log(self._config.data_log_dir)

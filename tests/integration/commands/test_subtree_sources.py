@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from kazoo.security import make_acl
@@ -101,10 +102,24 @@ def test_purge(server: Server, run_zkd: RunZkd) -> None:
     for number in range(5):
         assert run_zkd("shell", "-s", server.hosts, "create", f"/purge-{number}")[0] == 0
         taken.append(Path(json.loads(run_zkd("snapshot", server.config, "--json")[1])["path"]))
-    assert run_zkd("purge", server.config) == (0, "0 snapshots removed, 0 bytes\n")
-    taken[1].with_name(f".{taken[1].name}.by-hand").unlink()
-    assert json.loads(run_zkd("purge", server.config, "--json")[1])["removed"] == [str(taken[1])]
-    assert "2 snapshots would" in run_zkd("purge", server.config, "-n2", "--plan")[1]
-    assert taken[0].exists()
-    assert run_zkd("purge", server.config, "--count", "2")[0] == 0
-    assert sorted(taken[0].parent.glob("snapshot.*")) == sorted(taken[3:])
+
+    def purge(*options: str) -> dict[str, Any]:
+        return dict(json.loads(run_zkd("purge", server.config, "--json", *options)[1]))
+
+    names = list(map(str, taken))
+    report = purge("--retain", "1")
+    assert (report["removed"], report["kept_manual"]) == ([], names)
+    for path in taken[1:3]:
+        path.with_name(f".{path.name}.by-hand").unlink()
+    assert purge()["removed"] == [names[1]]
+    assert "1 snapshot would" in run_zkd("purge", server.config, "-n2", "--plan")[1]
+    assert purge("--count", "2")["removed"] == [names[2]]
+
+    named = "--remove", taken[0].name, "--remove", names[4]
+    assert_fails(run_zkd("purge", server.config, *named, "--remove", "../myid"), "not_found")
+    assert names[0] in run_zkd("purge", server.config, *named, "--plan")[1]
+    assert purge(*named)["removed"] == [names[0], names[4]]
+    assert {path.name for path in taken[0].parent.iterdir()} == {
+        taken[3].name,
+        f".{taken[3].name}.by-hand",
+    }

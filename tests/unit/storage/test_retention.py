@@ -17,6 +17,7 @@ from zkd.storage.snapshots.retention import (
     WEEK_S,
     KeptSnapshot,
     RetentionRule,
+    earlier_ages,
     superfluous,
 )
 
@@ -29,10 +30,13 @@ def kept(zxid: int, taken_s: float, *, by_hand: bool = False, size: int = 100) -
 
 
 def purged(found: Iterable[KeptSnapshot], rule: RetentionRule = RULE) -> list[KeptSnapshot]:
-    """What is left, the oldest first."""
+    """What is left, the oldest first, by a purge that follows the last snapshot."""
     found = list(found)
-    gone = superfluous(found, rule)
-    return [one for one in found if one not in gone]
+    now_s = found[-1].taken_s
+    gone = {one.path for one in superfluous(found, rule, now_s)}
+    ages = earlier_ages(found, gone, rule, now_s)
+    left = (one for one in found if one.path not in gone)
+    return [replace(one, earlier_age_s=ages.get(one.path, one.earlier_age_s)) for one in left]
 
 
 def after(hours: int, rule: RetentionRule = RULE, *, every_h: int = 1) -> list[KeptSnapshot]:
@@ -54,14 +58,30 @@ def test_a_schedule_reaches_back_hours_days_and_weeks() -> None:
     assert len(ages) <= 24 + 7 + 4
 
 
-def test_one_by_hand_removes_nothing_and_stays_for_a_week() -> None:
-    found = after(100)
-    mine = kept(101, BEGAN_S + 100 * HOUR_S + 60, by_hand=True)
-    found = [*found, mine]
-    for hour in range(101, 101 + 10 * 24):
-        found = purged([*found, kept(hour + 1, BEGAN_S + hour * HOUR_S)])
-        assert (mine in found) or hour > 100 + 7 * 24
-    assert mine not in found
+@pytest.mark.parametrize(
+    ("rule", "days"),
+    [
+        (RULE, 7),
+        (replace(RULE, room=0), 7),
+        (replace(RULE, hourly=0, daily=0, weekly=0), 7),
+        (replace(RULE, by_hand_s=40 * DAY_S), 40),
+    ],
+)
+def test_a_manual_snapshot_stays_for_its_time_whatever_else_stays(
+    rule: RetentionRule, days: int
+) -> None:
+    found = [*after(99, rule), kept(100, BEGAN_S + 100 * HOUR_S, by_hand=True)]
+    for hours in range(1, days * 24 + 1):
+        assert any(one.by_hand for one in found)
+        found = purged([*found, kept(100 + hours, BEGAN_S + (100 + hours) * HOUR_S)], rule)
+    assert not any(one.by_hand for one in found)
+
+
+def test_a_clock_that_is_ahead_at_every_other_start_ages_a_manual_snapshot_once() -> None:
+    found = [kept(0, BEGAN_S, by_hand=True)]
+    for hour in range(1, 40):
+        found = purged([*found, kept(hour, BEGAN_S + hour * HOUR_S + hour % 2 * 30 * DAY_S)])
+    assert found[0].by_hand
 
 
 @pytest.mark.parametrize("jump_s", [-50 * 365 * DAY_S, -DAY_S, DAY_S, 10 * 365 * DAY_S])
@@ -80,12 +100,12 @@ def test_a_clock_that_jumps_makes_nothing_superfluous(jump_s: int, back_after: i
         assert ages[23] <= 24 + 7
         assert all(older - newer <= 3 * 24 for newer, older in pairwise(ages))
         assert ages[-1] >= 5 * 24
-        assert mine in found
+        assert mine.path in {one.path for one in found}
 
 
 def test_those_without_room_go_evenly() -> None:
     """The newest stay whatever they need; of the others those that have near neighbours go first,
-    those that a person took last."""
+    and those that a person took stay."""
     rule = replace(RULE, room=1000)
     ages = [500 - one.zxid for one in reversed(after(500, rule))]
     assert len(ages) == 10
@@ -94,8 +114,8 @@ def test_those_without_room_go_evenly() -> None:
     assert any(24 <= age <= 96 for age in ages)
     assert ages[-1] > 200
     found = [replace(one, by_hand=one.zxid % 2 == 0) for one in after(20)]
-    assert {one.zxid for one in purged(found, rule)} >= {20, 19, 18, 16}
-    assert [one.zxid for one in purged(found, replace(RULE, room=0))] == [18, 19, 20]
+    left = [one.zxid for one in purged(found, replace(RULE, room=0))]
+    assert left == [*range(0, 19, 2), 19, 20]
 
 
 SNAPSHOTS = st.lists(
@@ -125,11 +145,11 @@ RULES = st.builds(
 def test_whatever_the_times(found: list[KeptSnapshot], rule: RetentionRule) -> None:
     """The newest always stay, what stays is bounded in number and size, and purging again removes
     nothing more."""
-    gone = superfluous(found, rule)
+    gone = superfluous(found, rule, BEGAN_S)
     left = [one for one in found if one not in gone]
     assert len(gone) + len(left) == len(found)
     newest = sorted(found, key=lambda one: one.zxid, reverse=True)[: max(1, rule.newest)]
     assert all(one in left for one in newest)
     scheduled = [one for one in left if not one.by_hand]
     assert len(scheduled) <= max(1, rule.newest) + rule.hourly + rule.daily + rule.weekly
-    assert len(left) <= len(newest) or sum(one.size for one in left) <= rule.room
+    assert all(one in newest for one in scheduled) or sum(one.size for one in left) <= rule.room

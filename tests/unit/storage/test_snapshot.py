@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from storage_model import EAGER, SMALL, Model, dump, expected, open_engine, random_txns, work_until
@@ -21,6 +22,7 @@ from zkd.plugins import trees
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
 from zkd.storage.snapshots import snapshot
+from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.snapshots.snapshot import list_snapshots
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 from zkd.tree.settings import TreeSettings
@@ -119,6 +121,23 @@ def test_the_newest_stay(tmp_path: Path) -> None:
     assert set(taking.purge_by_hand(config, 2, plan=False)) == set(made[:2])
     assert set(taking.purge_by_hand(config, 1, plan=False)) == {made[2]}
     assert set(target.iterdir()) == {made[3], target / "notes.txt"}
+
+
+def test_a_manual_snapshot_expires_although_purges_keep_only_the_newest(tmp_path: Path) -> None:
+    filled(tmp_path)[0].close()
+    folder = tmp_path / "data" / "snapshots"
+    folder.mkdir(exist_ok=True)
+    places = {"dataDir": str(tmp_path / "data"), "dataLogDir": str(tmp_path / "log")}
+    config, manual = configuration.load(None, places), folder / "snapshot.0.zkd"
+    by_hand_mark(manual).touch()
+    for day in range(8):
+        assert manual.exists() or day == 0
+        path, now_s = folder / f"snapshot.{day}.zkd", 1_000_000_000 + day * 86_400
+        path.write_bytes(b"tree")
+        os.utime(path, (now_s, now_s))
+        with patch("time.time", return_value=now_s):
+            taking.purge_by_hand(config, 1, plan=False)
+    assert list(folder.iterdir()) == [path]
 
 
 @pytest.mark.parametrize("packed", [False, True])

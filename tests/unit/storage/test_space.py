@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import random
 import shutil
 import threading
+import time
 from contextlib import closing, suppress
 from dataclasses import replace
 from unittest.mock import Mock
@@ -17,6 +19,7 @@ from hypothesis import strategies as st
 from storage_model import Model, dump, expected, open_engine, work_until
 
 from tests.harness.disks import fill, mounted
+from zkd import cli
 from zkd import config as configuration
 from zkd.base.bus.txns import rows_of
 from zkd.base.errors import OperatorError
@@ -226,31 +229,64 @@ def with_archives(data):
     """Write old and recent history, snapshots of which the first is manual, and other files.
     Return the archives, and the files that may be given up, in their order."""
     snapshots = [data / "snapshots" / f"snapshot.{zxid}.zkd" for zxid in range(1, 7)]
-    times = [1, 2, now_ms(), now_ms()]
+    times = [
+        1,
+        2,
+        *(now_ms() - hours * 3_300_000 for hours in range(26, 1, -1)),
+        now_ms(),
+        now_ms(),
+    ]
     names = [SegmentFile("0" * 8, n, n + 1, at, at).name for n, at in enumerate(times, 1)]
-    segments = [data / "history" / name for name in names]
+    segments = [data / "history" / name for name in names[:2] + names[-2:]]
     others = [data / "snapshots" / "snapshot.1.zkd.mine", data / "replaced-1" / "tree-1.db"]
     for path in snapshots + segments + others:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(bytes(MB // 2))
+    for name in names[2:-2]:  # the progress that makes the first segments old
+        (data / "history" / name).touch()
     by_hand_mark(snapshots[0]).touch()
     archives = archives_of(configuration.load(None, {"dataDir": str(data), "clientPort": "1"}))
-    return archives, [*segments[:2], *snapshots[1:3], segments[2], snapshots[0]]
+    return archives, [*segments[:2], *snapshots[1:3], segments[2]]
 
 
 @system
 def test_the_tree_displaces_the_log_then_old_archives_then_the_last_day(disk):
     archives, order = with_archives(disk / "data")
-    files, gone, model = list(disk.glob("data/*/*")), {}, Model()
+    files, gone, model = (
+        [path for path in disk.glob("data/*/*") if path.stat().st_size],
+        {},
+        Model(),
+    )
     with closing(started(disk, archives=archives)) as engine:
         while engine.room_bytes > -MB // 2:
             write(engine, [model.create(f"/n{model.zxid}", bytes(100_000))])
             engine.tree.flush()
             engine.work(1.0)
             gone |= {"log": None} if engine.log.meta.purged_to else {}
-            gone |= {path: None for path in files if not path.exists() and path.name[0] != "."}
-        assert engine.space.given_up["snapshots"] == 3 * MB // 2
+            gone |= {path: None for path in files if not path.exists()}
+        assert engine.space.given_up["snapshots"] == MB
     assert list(gone) == ["log", *order]
+
+
+@system
+@pytest.mark.parametrize("as_json", [False, True])
+def test_purge_names_what_it_gives_up_and_spares_the_last_day_and_manual_snapshots(
+    disk, capsys, as_json
+):
+    started(disk).close()
+    _, order = with_archives(disk / "data")
+    keys = f"dataDir={disk}/data\ndataLogDir={disk}/log\nclientPort=1\nsnapshot.keep.share=1\n"
+    (disk / "zoo.cfg").write_text(keys)
+    for hours, path in enumerate(sorted(disk.glob("data/snapshots/*.zkd"), reverse=True)):
+        os.utime(path, (time.time() - hours * 3600,) * 2)
+    files = list(disk.glob("data/*/*"))
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - MB))
+    for options, gone in [(["--plan"], []), ([], order[:-1])]:
+        assert cli.main(["purge", str(disk / "zoo.cfg"), *options, *["--json"] * as_json]) == 0
+        said = capsys.readouterr().out
+        assert {path for path in files if not path.exists()} == set(gone)
+        assert all(str(path) in said for path in order[:-1])
+        assert not as_json or json.loads(said)["given_up_files"] == list(map(str, order[:-1]))
 
 
 @system

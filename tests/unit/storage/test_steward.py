@@ -372,13 +372,19 @@ def fill(server):
     server.measure()
 
 
-def test_an_order_takes_spare_files_first_and_the_history_before_the_snapshots(server):
+def test_spare_files_go_first_and_the_history_before_the_snapshots(server):
     fill(server)
-    for free, lost in [(244, (2, 0)), (243, (3, 2)), (243, (4, 4)), (239, (9, 6))]:
+    for free, lost in [(244, (2, 0)), (243, (1, 2)), (243, (1, 2)), (239, (5, 2))]:
         server.leave(free)
-        server.steward.is_ordered = True
-        server.measure()
-        assert tuple(server.steward.given_up[name] / MIB for name in server.archives) == lost
+        sizes = server.survey().give_up_at_once(precious=True)
+        assert tuple(sizes[name] / MIB for name in server.archives) == lost
+
+
+def test_an_order_to_shrink_deletes_no_archive(server):
+    fill(server)
+    server.steward.is_ordered = True
+    server.measure()
+    assert server.lost() == {}
 
 
 @pytest.mark.parametrize("need", ["append", "snapshot", "waiting", None])
@@ -438,11 +444,11 @@ def test_archives_are_withheld_while_another_program_grows_on_their_volume(serve
 @pytest.mark.parametrize(
     ("options", "removed"),
     [
-        ({}, (9, 11)),
-        ({"plan": True}, (9, 11)),
+        ({"precious": True}, (9, 11)),
+        ({"precious": True, "plan": True}, (9, 11)),
         ({"most": 5 * MIB}, (3, 2)),
         ({"most": 3 * MIB + 1}, (3, 1 / MIB)),
-        ({"precious": False}, (3, 4)),
+        ({}, (3, 4)),
     ],
 )
 def test_a_stopped_server_gives_up_archives_for_its_reserve(server, options, removed):
@@ -459,7 +465,7 @@ def test_a_volume_gives_up_only_its_own_archives(server, full, name):
         archive.has(3, 4)
     for device in full:
         server.leave(0, device)
-    assert server.survey().give_up_at_once() == dict.fromkeys(
+    assert server.survey().give_up_at_once(precious=True) == dict.fromkeys(
         [name] if name else server.archives, 7 * MIB
     )
 

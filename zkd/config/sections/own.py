@@ -469,8 +469,8 @@ class OwnSettings:
         maximum=1,
         reloadable=True,
         note="Above this limit, purging first removes the snapshots that are closest in time to "
-        "others, relative to their age. Manual snapshots are removed last. The newest "
-        "autopurge.snapRetainCount snapshots are always kept.",
+        "others, relative to their age. Manual snapshots and the newest "
+        "autopurge.snapRetainCount snapshots are not removed for space.",
     )
     trusted_proxies: tuple[kinds.Network, ...] = own(
         "trusted.proxies",

@@ -12,7 +12,6 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.system.ownership import make_folder
 from zkd.config.model import Config
-from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
@@ -21,6 +20,7 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.space import survey_of
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
+from zkd.storage.aging import ClockReading
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import tree_path
 from zkd.storage.space.rule import divide
@@ -155,11 +155,11 @@ def _require_room(config: Config, needed: int, where: str) -> None:
     raise OperatorError(what, where, "free up disk space", code="disk_full")
 
 
-def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:
+def trim(store: FolderStore, present: str, limits: HistoryLimits, clock: ClockReading) -> None:
     """Remove the files that exceed the limits, and the leftovers of killed processes. `present` is
     the name of the server's timeline. Raises OperatorError."""
     store.remove_partial()
-    for name in superfluous(store.sizes(), present, limits, expiry_ms()):
+    for name in superfluous(store.sizes(), present, limits, clock):
         store.remove(name)
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import accumulate
 from typing import Final
 
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
+from zkd.storage.aging import ClockReading, plausible_times
 from zkd.storage.space.rule import UNLIMITED
 from zkd.storage.txnlog.log import count_between
 
@@ -65,19 +65,8 @@ def is_outdated(snapshot: SnapshotFile, written_ms: int, interval_ms: float, now
     return max(age_ms, snapshot.time_ms - max(now_ms, written_ms)) >= interval_ms
 
 
-def plausible_times(times: Sequence[int], now_ms: int) -> list[int]:
-    """Correct the times of files, which are given in the order of their content. A wrong clock must
-    neither expire a file early nor keep it forever. A file that is dated in the future therefore
-    gets the next file's time. A file that is dated before an earlier file gets that file's time."""
-    corrected, following = [], now_ms
-    for time_ms in reversed(times):
-        following = time_ms if time_ms <= now_ms else following
-        corrected.append(following)
-    return list(accumulate(reversed(corrected), max))
-
-
 def superfluous(
-    sizes: Mapping[str, int], present: str, limits: HistoryLimits, now_ms: int
+    sizes: Mapping[str, int], present: str, limits: HistoryLimits, clock: ClockReading
 ) -> list[str]:
     """The names of the files to remove, the oldest first. `sizes`: of all files by their names.
     The last segment of the timeline `present` always stays: it shows where to continue."""
@@ -88,12 +77,15 @@ def superfluous(
             timelines[file.timeline].append(file)
     for files in timelines.values():
         files.sort(key=_place)
-    times = {name: _times(files, name == present, now_ms) for name, files in timelines.items()}
+    times = {name: _times(files, name == present, clock) for name, files in timelines.items()}
+    known = [time_ms for files in timelines.values() for time_ms in times_of(files)]
+    horizon_ms = clock.horizon_ms(known, limits.time_ms)
+    double_horizon_ms = clock.horizon_ms(known, 2 * limits.time_ms)
     gone: list[SnapshotFile | SegmentFile] = []
     kept: list[SnapshotFile | SegmentFile] = []
     for name in sorted(timelines, key=lambda name: (name == present, times[name][-1:])):
         files = timelines[name]
-        count = _expired(files, times[name], name == present, limits.time_ms, now_ms)
+        count = _expired(files, times[name], name == present, horizon_ms, double_horizon_ms)
         gone += files[:count]
         kept += files[count:]
     used = sum(sizes[file.name] for file in kept)
@@ -113,31 +105,48 @@ def superfluous(
     ]
 
 
-def _times(files: Sequence[SnapshotFile | SegmentFile], is_present: bool, now_ms: int) -> list[int]:
+def times_of(files: Iterable[SnapshotFile | SegmentFile]) -> Iterator[int]:
+    """Yield the times in the names of files, which show the server's progress."""
+    for file in files:
+        if isinstance(file, SegmentFile):
+            yield file.first_ms
+        yield _time_ms(file)
+
+
+def _times(
+    files: Sequence[SnapshotFile | SegmentFile], is_present: bool, clock: ClockReading
+) -> list[int]:
     """Return the plausible times of a timeline's files. Another timeline than the present one has
-    ended with its last file that is not dated in the future."""
-    times = [*map(_time_ms, files)]
-    past = (time_ms for time_ms in times if time_ms <= now_ms)
-    return plausible_times(times, now_ms if is_present else max(past, default=now_ms))
+    ended with its last file that is not dated in the future. A snapshot that is dated in the future
+    was taken before the clock was set back, and so before the watch."""
+    times, now_ms = [*map(_time_ms, files)], clock.now_ms
+    if not is_present:
+        past = (time_ms for time_ms in times if time_ms <= now_ms)
+        return plausible_times(times, max(past, default=clock.since_ms))
+    corrected = plausible_times(times, now_ms)
+    for at, file in enumerate(files):
+        if isinstance(file, SnapshotFile) and file.time_ms > now_ms:
+            times[at] = min(corrected[at], clock.since_ms)
+    return plausible_times(times, now_ms)
 
 
 def _expired(
     files: Sequence[SnapshotFile | SegmentFile],
     times: Sequence[int],
     is_present: bool,
-    age: int,
-    now: int,
+    horizon_ms: int,
+    double_horizon_ms: int,
 ) -> int:
-    """Return how many of a timeline's first files are not needed to restore any moment of the last
-    `age`."""
-    if not is_present and max(times, default=0) < now - age:
+    """Return how many of a timeline's first files are not needed to restore any moment after the
+    horizon. `double_horizon_ms` is twice as old."""
+    if not is_present and max(times, default=0) < horizon_ms:
         return len(files)
     snapshots = [at for at, file in enumerate(files) if isinstance(file, SnapshotFile)]
-    old_snapshots = [at for at in snapshots if times[at] <= now - age]
+    old_snapshots = [at for at in snapshots if times[at] <= horizon_ms]
     if old_snapshots:
         return old_snapshots[-1]
     begins_empty = any(isinstance(file, SegmentFile) and file.after == 0 for file in files[:1])
-    oldest = now - (2 * age if begins_empty else age)  # these need no snapshot below them
+    oldest = double_horizon_ms if begins_empty else horizon_ms  # these need no snapshot below them
     before_snapshots = files[: min(snapshots, default=len(files))]
     young = (at for at in range(len(before_snapshots)) if times[at] >= oldest)
     return next(young, len(before_snapshots))

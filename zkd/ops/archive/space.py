@@ -6,13 +6,14 @@ import os
 import re
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.retention import HistoryLimits, superfluous
+from zkd.storage.aging import ClockWatch
 from zkd.storage.files import (
     HISTORY_NAME,
     SNAPSHOTS_NAME,
@@ -39,12 +40,15 @@ PRECIOUS_MS: Final = 24 * 3600 * 1000
 _TREE: Final = re.compile(r"tree-\d+\.db")
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.zkd|)(\.gz|\.snappy)?")
 
+Report = Callable[[Path, int], None]
+"""Is called with the path and the bytes of each file that is given up, or would be in a plan."""
+
 
 class _Folder:
     """A directory whose complete files keep their sizes. Its methods raise no OSError."""
 
-    def __init__(self, path: Path, pattern: re.Pattern[str]) -> None:
-        self._path, self._pattern = path, pattern
+    def __init__(self, path: Path, pattern: re.Pattern[str], report: Report | None) -> None:
+        self._path, self._pattern, self._report = path, pattern, report
         self._sizes: dict[str, int] = {}
         self._removable: tuple[list[str], list[str]] = [], []
         """The names of the spare and of the precious files, in the order in which they go."""
@@ -99,8 +103,9 @@ class _Folder:
                     break
                 if not plan:
                     (self._path / name).unlink(missing_ok=True)
-                    by_hand_mark(self._path / name).unlink(missing_ok=True)
                 removed += self._sizes[name]
+                if self._report is not None:
+                    self._report(self._path / name, self._sizes[name])
             self._list_at = 0.0
         except OSError:
             self._totals, self._listed = ArchiveSizes(fixed=sum(self._totals) - removed), None
@@ -115,13 +120,17 @@ class _Folder:
 class _History(_Folder):
     """The history, which loses its oldest files first."""
 
+    def __init__(self, config: Config, report: Report | None) -> None:
+        super().__init__(config.data_dir / HISTORY_NAME, _HISTORY, report)
+        self._clock = ClockWatch()
+
     def _classify(self) -> tuple[list[str], list[str]]:
         segments = [file for name in self._sizes if isinstance(file := parse(name), SegmentFile)]
-        now_ms = expiry_ms()
-        segments.sort(key=lambda file: (file.last_ms <= now_ms, file.last_ms))
+        clock = self._clock.read()
+        segments.sort(key=lambda file: (file.last_ms <= clock.now_ms, file.last_ms))
         present = segments[-1].timeline if segments else ""
         spare, every = (
-            superfluous(self._sizes, present, limits, now_ms)
+            superfluous(self._sizes, present, limits, clock)
             for limits in (HistoryLimits(PRECIOUS_MS, UNLIMITED), HistoryLimits(PRECIOUS_MS, 0))
         )
         return spare, every[len(spare) :]
@@ -129,10 +138,10 @@ class _History(_Folder):
 
 class _Snapshots(_Folder):
     """The snapshots of the bundled formats, except the newest `autopurge.snapRetainCount` of each.
-    The oldest go first. Manual ones are precious."""
+    The oldest go first. Manual ones are never given up."""
 
-    def __init__(self, config: Config) -> None:
-        super().__init__(config.data_dir / SNAPSHOTS_NAME, _SNAPSHOT)
+    def __init__(self, config: Config, report: Report | None) -> None:
+        super().__init__(config.data_dir / SNAPSHOTS_NAME, _SNAPSHOT, report)
         self._config = config
 
     def _classify(self) -> tuple[list[str], list[str]]:
@@ -141,21 +150,18 @@ class _Snapshots(_Folder):
             if size and self._config.purge and (match := _SNAPSHOT.fullmatch(name)):
                 formats[match[2]].append((int(match[1], 16), name))
         count = self._config.autopurge_snap_retain_count
-        removable: tuple[list[str], list[str]] = [], []
-        for _, name in sorted(file for own in formats.values() for file in sorted(own)[:-count]):
-            removable[by_hand_mark(self._path / name).exists()].append(name)
-        return removable
+        old = sorted(file for own in formats.values() for file in sorted(own)[:-count])
+        return [name for _, name in old if not by_hand_mark(self._path / name).exists()], []
 
 
-def archives_of(config: Config) -> dict[str, Archive]:
+def archives_of(config: Config, report: Report | None = None) -> dict[str, Archive]:
     """Return a server's archives by the names of their directories."""
-    history = _History(config.data_dir / HISTORY_NAME, _HISTORY)
-    return {HISTORY_NAME: history, SNAPSHOTS_NAME: _Snapshots(config)}
+    return {HISTORY_NAME: _History(config, report), SNAPSHOTS_NAME: _Snapshots(config, report)}
 
 
-def survey_of(config: Config) -> VolumeSurvey:
+def survey_of(config: Config, report: Report | None = None) -> VolumeSurvey:
     """Measure the volumes of a running or stopped server, from any process. Raises OSError."""
     trees = (path for path in config.data_dir.glob(TREES) if _TREE.fullmatch(path.name))
     tree = max(trees, key=file_bytes, default=tree_path(config.data_dir, 1))
     values = sum(map(file_bytes, value_files(config.data_log_dir)))
-    return VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config))
+    return VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config, report))

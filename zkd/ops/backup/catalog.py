@@ -11,10 +11,11 @@ from dataclasses import replace
 from typing import BinaryIO, Final
 
 from zkd.base.errors import OperatorError
-from zkd.config.kinds import DAY, MINUTE
+from zkd.config.kinds import MINUTE
 from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.merging import covered
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
+from zkd.ops.archive.retention import times_of
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Timeline, ZxidSpan, put_manifest
 from zkd.ops.backup.destination import Destination
@@ -22,8 +23,6 @@ from zkd.ops.backup.retention import Rule, expired
 
 MERGED_STAY_MS: Final = 5 * MINUTE
 """The time for which merged segments are kept, for a restore that has already listed them."""
-SILENT_MS: Final = 2 * DAY
-"""Another member's timeline is left to that member until it has not grown for this time."""
 
 
 class _SharedTimeline(Timeline):
@@ -127,6 +126,11 @@ class Catalog(Store):
         """The names of the timelines that have a file."""
         return {name[:8] for name in self._names}
 
+    def times(self) -> Iterator[int]:
+        """Yield the times in the names of all files."""
+        for timeline in map(self.timeline, self.timeline_names()):
+            yield from times_of([*timeline.snapshots, *timeline.files])
+
     def timeline(self, name: str) -> Timeline:
         """Return a timeline without its manifest, so that its spans follow from file names
         alone."""
@@ -200,11 +204,14 @@ def purge(catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule) -> I
             ended_ms = min(
                 (begin_ms for begin_ms in beginnings if begin_ms > last_ms), default=last_ms
             )
+            if last_ms > now_ms:  # by a wrong clock; it had ended when the present one began
+                snapshots = catalog.timeline(present).snapshots
+                ended_ms = min((snapshot.time_ms for snapshot in snapshots), default=now_ms)
             is_over = name != present and ended_ms < rule.horizon_ms
             (ended if is_over else living).append(timeline)
         elif name in catalog.others:
             heard_ms = max(last_ms, catalog.others[name].time_ms)
-            if heard_ms < min(rule.horizon_ms, now_ms - SILENT_MS):
+            if heard_ms < rule.silent_ms:
                 ended.append(timeline)
     files: list[SegmentFile | SnapshotFile] = [
         file for timeline in living for file in covered(timeline.files, now_ms - MERGED_STAY_MS)

@@ -18,8 +18,8 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.config.kinds import DAY
 from zkd.ops.archive.callers import Caller
-from zkd.ops.archive.expiry_clock import expiry_ms
 from zkd.ops.archive.lineage import share_a_znode
 from zkd.ops.archive.manifest import Manifest
 from zkd.ops.archive.names import ManifestFile, SnapshotFile
@@ -44,6 +44,7 @@ from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.merging import Merger
 from zkd.ops.backup.retention import Rule, base_of
 from zkd.storage import identity
+from zkd.storage.aging import ClockWatch
 from zkd.storage.files import tree_path
 from zkd.storage.repair.check import Progress
 from zkd.storage.snapshots.renewal import lineage_of, related
@@ -60,6 +61,8 @@ IDLE_MANIFEST_EVERY_S: Final = 60
 in each round, because only the manifest reveals that the newest file is lost."""
 PURGE_WITHIN_S: Final = 0.5
 """A round of a continuous backup stops removing files after this time, and at least two files."""
+SILENT_MS: Final = 2 * DAY
+"""Another member's timeline is left to that member until it has not grown for this time."""
 SPARE_BYTES: Final = 16 << 20
 """The disk space that the copy of a tree must leave free for the server."""
 
@@ -116,6 +119,7 @@ class Sender:
         self._data = ("", EnsembleIdentity())
         """The name and the ensemble identity of the server's timeline when `_place` was decided."""
         self._merger = Merger()
+        self._clock = ClockWatch()
         self._background = BackgroundSnapshot()
         self._is_continuous = False
         self._inherited: set[str] = set()
@@ -163,14 +167,14 @@ class Sender:
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
         else:
-            catalog.forget_expired(done.timeline, self._rule())
+            catalog.forget_expired(done.timeline, self._rule(catalog))
         if self._is_continuous:
             done.snapshot = done.snapshot or next(reversed(arrived), None)
             if not (last or done.snapshot or self.is_sending_snapshot or self._purges_owed):
                 self._start_snapshot_if_due(catalog, done.timeline, snapshot)
             done.snapshot_error = self._background.error
         own = map(catalog.described, catalog.own & catalog.timeline_names())
-        horizon_ms = self._rule().horizon_ms
+        horizon_ms = now_ms() - self._config.backup_keep_transactions
         done.shortfall_ms = max(shortfall_ms(own, horizon_ms), self._lost_ms - horizon_ms)
         done.size, done.seconds = catalog.bytes_put, time.monotonic() - begun
         self._catalog = catalog
@@ -209,8 +213,8 @@ class Sender:
                 self._finish_earlier(server, place, catalog, done)
                 self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
             is_new = continuing and not catalog.timeline(name).pieces()
-            base = self._send_base(server, server, catalog.timeline(name)) if is_new else None
-            for segment in self._send_missing(server, catalog.timeline(name), done):
+            base = self._send_base(server, server, catalog, name) if is_new else None
+            for segment in self._send_missing(server, catalog, name, done):
                 if self._destination.can_remove and (merged := self._merger.add(segment)):
                     put_segment(catalog, name, merged)
             stored = catalog.timeline(name)
@@ -303,10 +307,13 @@ class Sender:
 
     # -- transactions --------------------------------------------------------------------------
 
-    def _send_missing(self, source: Timeline, stored: Timeline, done: Round) -> Iterator[Segment]:
-        """Continue each span of `stored` as far as `source` can, and yield each sent segment. This
-        also replaces lost files, but not purged ones."""
-        base = base_of(stored, self._rule())
+    def _send_missing(
+        self, source: Timeline, catalog: Catalog, name: str, done: Round
+    ) -> Iterator[Segment]:
+        """Continue each span of a timeline as far as `source` can, and yield each sent segment.
+        This also replaces lost files, but not purged ones."""
+        stored = catalog.timeline(name)
+        base = base_of(stored, self._rule(catalog))
         end = source.committed if isinstance(source, ServerTimeline) else source.end()
         spans = stored.spans()
         gaps = [(span.last, other.first) for span, other in pairwise(spans)]
@@ -332,7 +339,10 @@ class Sender:
     ) -> None:
         """Send what the history has of the timelines that the server has left since its first
         backup. What cannot be sent is a gap."""
-        horizon_ms, is_new = self._rule().horizon_ms, not catalog.timeline(place.name).pieces()
+        horizon_ms, is_new = (
+            self._rule(catalog).horizon_ms,
+            not catalog.timeline(place.name).pieces(),
+        )
         for source in timelines(server.store):
             if source.name == server.name or not source.pieces():
                 continue
@@ -352,7 +362,7 @@ class Sender:
         name = source.name
         if contradicts(source, catalog.timeline(name)):
             return True
-        for _ in self._send_missing(source, catalog.timeline(name), done):
+        for _ in self._send_missing(source, catalog, name, done):
             continue
         end = max((piece.last for piece in catalog.timeline(name).pieces()), default=0)
         zxid, time_ms = source.quiet_until()
@@ -368,7 +378,7 @@ class Sender:
         manifest names it first, so that it is never taken for the latest timeline."""
         recorded, present = source.described, catalog.manifests.get(place.name, place.manifest)
         assert recorded is not None
-        if first_base(source, self._rule()) is None:
+        if first_base(source, self._rule(catalog)) is None:
             return None
         follows = tuple(sorted({*present.follows, source.name}))
         catalog.put_manifest(place.name, replace(present, follows=follows))
@@ -376,12 +386,12 @@ class Sender:
         catalog.claim(source.name)
         manifest = Manifest(self._origin, 0, 0, source.ensemble, earlier, first=recorded.first)
         catalog.put_manifest(source.name, manifest)
-        return self._send_base(source, server, catalog.timeline(source.name))
+        return self._send_base(source, server, catalog, source.name)
 
     # -- snapshots -----------------------------------------------------------------------------
 
     def _send_base(
-        self, source: Timeline, server: ServerTimeline, stored: Timeline
+        self, source: Timeline, server: ServerTimeline, catalog: Catalog, name: str
     ) -> SnapshotFile | None:
         """Begin a timeline with a snapshot from the history, if that has a usable one and the disk
         has room for a copy. The size of the server's tree serves as an estimate."""
@@ -389,9 +399,9 @@ class Sender:
             self._require_room(server)
         except OperatorError:
             return None  # `_put_snapshot` reports it, and a later run tries again
-        base = first_base(source, self._rule())
+        base = first_base(source, self._rule(catalog))
         scratch, settings = self._destination.state.scratch, tree_settings(self._config)
-        return base and send_base(source, base, stored, scratch, settings)
+        return base and send_base(source, base, catalog.timeline(name), scratch, settings)
 
     def _flush_past(self, damage: LogDamage, stored: Timeline) -> None:
         """Ask storage to flush the tree file past damage in the log. Raises OperatorError if a
@@ -498,7 +508,7 @@ class Sender:
             self._purges_owed += 2  # a later round may remove only one file more than it adds
             return  # restic cannot remove a file while it stores another one
         self._purges_owed = max(0, self._purges_owed - 1)
-        for _ in purge(catalog, done.timeline, self._origin, self._rule()):
+        for _ in purge(catalog, done.timeline, self._origin, self._rule(catalog)):
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
@@ -508,15 +518,14 @@ class Sender:
         config = self._config
         return closing(open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES))
 
-    def _rule(self) -> Rule:
-        config, present_ms = self._config, expiry_ms()
-        return Rule(
-            present_ms - config.backup_keep_transactions,
-            config.backup_keep_hourly,
-            config.backup_keep_daily,
-            config.backup_keep_weekly,
-            present_ms,
-        )
+    def _rule(self, catalog: Catalog) -> Rule:
+        config, clock = self._config, self._clock.read()
+        keep_ms = config.backup_keep_transactions
+        horizon_ms = silent_ms = clock.horizon_ms(catalog.times(), keep_ms)
+        if keep_ms < SILENT_MS:
+            silent_ms = clock.horizon_ms(catalog.times(), SILENT_MS)
+        counts = config.backup_keep_hourly, config.backup_keep_daily, config.backup_keep_weekly
+        return Rule(horizon_ms, *counts, clock.now_ms, silent_ms)
 
 
 def _listing_due(catalog: Catalog) -> float:

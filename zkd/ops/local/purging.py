@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from typing import Final
 
 import apsw
@@ -38,17 +39,19 @@ WAIT_S: Final = 60.0
 POLL_S: Final = 0.1
 
 
-def give_up(config: Config, *, plan: bool) -> dict[str, int]:
-    """Make a running or stopped server's files fit their shares, and return the bytes given up of
-    each kind. With `plan`, only estimate them. Raises OperatorError."""
+def give_up(config: Config, *, plan: bool) -> tuple[dict[str, int], dict[Path, int]]:
+    """Make a running or stopped server's files fit their shares, except for the last day of
+    history. Returns the bytes given up of each kind, and the bytes of each removed file. With
+    `plan`, only estimate them. Raises OperatorError."""
+    files: dict[Path, int] = {}
     with explained(config.data_dir, "run `zkd check` to find the damaged file"):
+        sizes = survey_of(config, files.__setitem__).give_up_at_once(plan=plan)
         if not plan and is_locked(config.data_dir):
-            sizes = _order(config)
+            sizes += _order(config)
         else:
-            sizes = survey_of(config).give_up_at_once(plan=plan)
             estimate = _estimate(config)
             sizes += _settle(config) if estimate.total() and not plan else estimate
-    return {kind: sizes[kind] for kind in KINDS}
+    return {kind: sizes[kind] for kind in KINDS}, files
 
 
 def _estimate(config: Config) -> Counter[str]:
@@ -70,8 +73,8 @@ def _estimate(config: Config) -> Counter[str]:
 
 
 def _order(config: Config) -> Counter[str]:
-    """Order a running server to give up space now. A server of an earlier release, or one that is
-    out of reach in another container, gives up nothing."""
+    """Order a running server to shrink its log and its tree file now. A server that is out of reach
+    in another container gives up nothing."""
     sizes: Counter[str] = Counter()
     deadline = time.monotonic() + WAIT_S
     with suppress(OperatorError):

@@ -5,7 +5,7 @@ checked, and gets its own name last, so that whatever has the name is whole.
 
 Old snapshots in dataDir/snapshots are removed by `purge`, which the server calls every
 autopurge.purgeInterval and after each snapshot of a schedule. A snapshot that was taken by hand
-has an empty file `.NAME.by-hand` beside it: it is removed later
+has a file `.NAME.by-hand` beside it: it is removed only by its name or its age
 (zkd/storage/snapshots/retention.py).
 """
 
@@ -19,7 +19,7 @@ import re
 import threading
 import time
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +27,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership, rights
-from zkd.base.system.files import sync_file, sync_folder
+from zkd.base.system.files import open_descriptor, sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
@@ -39,9 +39,16 @@ from zkd.plugins.formats import ZkdFormat
 from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
 from zkd.storage import database, identity
 from zkd.storage.files import SNAPSHOTS_NAME
-from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
+from zkd.storage.snapshots.retention import (
+    KeptSnapshot,
+    RetentionRule,
+    by_hand_mark,
+    earlier_ages,
+    superfluous,
+)
 from zkd.storage.space.rule import STEP_MIN, divide
 from zkd.storage.space.shrinking import FreePages
+from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.copying import can_copy_pages
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
@@ -286,24 +293,40 @@ def purge(
     `taken` always stays, because beside the snapshots of an earlier server it may have the lowest
     zxid.
     """
-    old = _old_snapshots(config, forms) if config.purge else []
-    gone = tuple(path for path in old if path != taken)
-    for path in gone:
-        _remove(path)
-    return gone
+    return tuple(_purge(config, forms, taken=taken)) if config.purge else ()
 
 
 def purge_by_hand(config: Config, count: int | None, *, plan: bool) -> dict[Path, int]:
     """Remove old snapshots even if the server's purging is off, and return the size of each in
     bytes. With `plan` nothing is removed. Raises OperatorError."""
     require_data(config)
+    return _purge(config, count=count, plan=plan)
+
+
+def remove_named(config: Config, names: Iterable[str], *, plan: bool) -> dict[Path, int]:
+    """Remove the snapshots with these names or paths from dataDir/snapshots, and return the size of
+    each in bytes. Nothing is removed with `plan`, or if one is missing. Raises OperatorError."""
+    there = whole_snapshots(config.data_dir)
     sizes = {}
-    for path in _old_snapshots(config, count=count):
-        with contextlib.suppress(FileNotFoundError):  # the server has just removed it
-            sizes[path] = path.stat().st_size
-        if not plan:
+    for name in names:
+        named = (one for one in there if name == one.name or Path(name).resolve() == one.resolve())
+        if (path := next(named, None)) is None:
+            raise OperatorError(
+                f"there is no snapshot {name}, so nothing was removed",
+                str(config.data_dir / FOLDER),
+                "specify the name of a snapshot in this directory",
+                code="not_found",
+            )
+        sizes[path] = file_bytes(path)
+    if not plan:
+        for path in sizes:
             _remove(path)
     return sizes
+
+
+def manual_snapshots(data_dir: Path) -> list[Path]:
+    """Return the snapshots in dataDir/snapshots that were taken by hand."""
+    return sorted(path for path in whole_snapshots(data_dir) if by_hand_mark(path).exists())
 
 
 def _remove(path: Path) -> None:
@@ -311,13 +334,19 @@ def _remove(path: Path) -> None:
     by_hand_mark(path).unlink(missing_ok=True)
 
 
-def _old_snapshots(
-    config: Config, forms: Iterable[SnapshotFormat] | None = None, count: int | None = None
-) -> list[Path]:
-    """The snapshots that `purge` removes; with `count`, all but that number of each format."""
+def _purge(
+    config: Config,
+    forms: Iterable[SnapshotFormat] | None = None,
+    *,
+    count: int | None = None,
+    taken: Path | None = None,
+    plan: bool = False,
+) -> dict[Path, int]:
+    """Remove old snapshots, and return the size of each. With `count`, only that number of each
+    format and the manual ones that have not expired stay."""
     folder = config.data_dir / FOLDER
     if not folder.is_dir():
-        return []
+        return {}
     if forms is None:
         plugins = loader.load(config.raw, "snapshot")
         forms = {plugin.item.name: plugin.item for plugin in plugins.snapshots}.values()
@@ -333,10 +362,31 @@ def _old_snapshots(
         room=room / max(1, sum(map(bool, there.values()))),
     )
     if count is not None:
-        rule = RetentionRule(count, hourly=0, daily=0, weekly=0, by_hand_s=0, room=rule.room)
-    return [
-        snapshot.path for snapshots in there.values() for snapshot in superfluous(snapshots, rule)
-    ]
+        rule = replace(rule, newest=count, hourly=0, daily=0, weekly=0)
+    sizes, now_s = {}, time.time()
+    for snapshots in there.values():
+        old = superfluous(snapshots, rule, now_s)
+        gone = {snapshot.path: snapshot.size for snapshot in old if snapshot.path != taken}
+        sizes.update(gone)
+        if gone and not plan:
+            for path in gone:
+                _remove(path)
+            for path, age_s in earlier_ages(snapshots, gone.keys(), rule, now_s).items():
+                _write_earlier_age(path, age_s)
+    return sizes
+
+
+def _write_earlier_age(path: Path, age_s: float) -> None:
+    """Store an age in the mark of a manual snapshot. After a failure, the snapshot stays longer."""
+    flags = os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW
+    with contextlib.suppress(OSError), open_descriptor(by_hand_mark(path), flags) as descriptor:
+        os.write(descriptor, b"%d\n" % age_s)
+
+
+def _read_earlier_age(path: Path) -> float:
+    with contextlib.suppress(OSError, ValueError):
+        return int(by_hand_mark(path).read_bytes())
+    return 0
 
 
 def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
@@ -348,9 +398,9 @@ def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
         match = pattern.fullmatch(path.name)
         with contextlib.suppress(FileNotFoundError):  # another process has removed it
             if match is not None and (at := path.stat()).st_size:
-                by_hand = by_hand_mark(path).exists()
+                by_hand, age_s = by_hand_mark(path).exists(), _read_earlier_age(path)
                 snapshots.append(
-                    KeptSnapshot(path, int(match[1], 16), at.st_mtime, at.st_size, by_hand)
+                    KeptSnapshot(path, int(match[1], 16), at.st_mtime, at.st_size, by_hand, age_s)
                 )
     return snapshots
 

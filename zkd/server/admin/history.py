@@ -36,6 +36,7 @@ from zkd.ops.archive.timeline import first_restorable, shortfall_ms, timelines
 from zkd.ops.local.processes import refresh_tree_file
 from zkd.server.admin.callers import CallerJournal
 from zkd.server.admin.shared_log import SharedLog
+from zkd.storage.aging import ClockWatch
 from zkd.storage.files import HISTORY_NAME
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
@@ -94,6 +95,7 @@ class Recorder:
         self.callers = CallerJournal(self._store, config.memory_budget)
         self._merger = HistoryMerger(self._store)
         self._merge_error = ""
+        self._clock = ClockWatch()
         self.shared_log = SharedLog(config.data_log_dir)
         self.collect: Callable[[int], None] = lambda _: None
         """Fetches the other members' callers up to a zxid, so that the next segment has them."""
@@ -294,7 +296,7 @@ class Recorder:
                 recording.begin(timeline, origin_of(self._config), first)
         with self._files:
             if not self._merge(limits):  # joined files count twice until their parts are removed
-                recording.trim(self._store, timeline.name, limits)
+                recording.trim(self._store, timeline.name, limits, self._clock.read())
         self._measure(timeline)
         self._measure_shortfall(timeline, limits)
 

@@ -1,8 +1,9 @@
 """Snapshot retention: a pure function that selects the snapshots to keep.
 
 It keeps the newest snapshots, the last of each recent hour, day and week, and recent manual ones.
-If they take too much space, it first drops the one that leaves the smallest gap for its age. It
-orders snapshots by zxid and uses only differences of their times, so a clock jump expires none.
+If they take too much space, it first drops the one that leaves the smallest gap for its age, but
+never a manual one. It orders snapshots by zxid and counts only the periods that have any, so a
+clock jump expires none. Manual snapshots age by the rule of zkd/storage/aging.py.
 """
 
 from __future__ import annotations
@@ -13,14 +14,13 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from zkd.storage.aging import ClockReading, plausible_times
+
 HOUR_S: Final = 3600
 DAY_S: Final = 24 * HOUR_S
 WEEK_S: Final = 7 * DAY_S
 MONDAY_S: Final = 3 * DAY_S
 """The time from the preceding Monday to the Unix epoch, a Thursday."""
-GAP_MAX_S: Final = 2 * DAY_S
-"""A manual snapshot's age is the sum of the gaps between later snapshots. Each gap counts at most
-this much, so that a jump of the clock does not expire the snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +32,14 @@ class KeptSnapshot:
     taken_s: float
     size: int
     by_hand: bool = False
+    earlier_age_s: float = 0.0
+    """The part of a manual snapshot's age that only removed snapshots have shown."""
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionRule:
     """The numbers of newest, hourly, daily and weekly snapshots to keep. Manual snapshots are kept
-    for `by_hand_s` seconds. `room` limits the total bytes of the kept snapshots."""
+    for `by_hand_s` seconds. `room` limits the total bytes, as far as the others can go."""
 
     newest: int
     hourly: int
@@ -48,41 +50,72 @@ class RetentionRule:
 
 
 def by_hand_mark(path: Path) -> Path:
-    """Return the path of the empty file that marks a snapshot as taken by a person."""
+    """Return the path of the file that marks a snapshot as taken by a person. It is empty, or has
+    `earlier_age_s` in decimal digits."""
     return path.with_name(f".{path.name}.by-hand")
 
 
-def superfluous(existing: Sequence[KeptSnapshot], rule: RetentionRule) -> list[KeptSnapshot]:
+def superfluous(
+    existing: Sequence[KeptSnapshot], rule: RetentionRule, now_s: float
+) -> list[KeptSnapshot]:
     """Return the snapshots that may be removed, the newest first."""
-    snapshots = sorted(
-        existing, key=lambda snapshot: (snapshot.zxid, snapshot.taken_s), reverse=True
-    )
+    snapshots = _in_order(existing)[::-1]
     if not snapshots:
         return []
-    times = _times(snapshots, float("inf"))
-    by_hand_times = _times(snapshots, GAP_MAX_S)
+    times = _times(snapshots)
+    ages = manual_ages(snapshots, rule, now_s)
     newest = frozenset(range(max(1, rule.newest)))
     by_hand = {
         number
         for number, snapshot in enumerate(snapshots)
-        if snapshot.by_hand and by_hand_times[0] - by_hand_times[number] < rule.by_hand_s
+        if snapshot.by_hand and ages[snapshot] < rule.by_hand_s
     }
     staying = {number for number in newest if number < len(snapshots)} | by_hand
     staying |= _last_of_each(times, lambda time_s: time_s // HOUR_S, rule.hourly)
     staying |= _last_of_each(times, lambda time_s: time_s // DAY_S, rule.daily)
     staying |= _last_of_each(times, lambda time_s: (time_s + MONDAY_S) // WEEK_S, rule.weekly)
     sizes = [snapshot.size for snapshot in snapshots]
-    for removable in (staying - newest - by_hand, by_hand - newest):
-        staying = _thinned(staying, removable, times, sizes, rule.room)
+    staying = _thinned(staying, staying - newest - by_hand, times, sizes, rule.room)
     return [snapshot for number, snapshot in enumerate(snapshots) if number not in staying]
 
 
-def _times(snapshots: Sequence[KeptSnapshot], gap_max_s: float) -> list[float]:
-    """Return the times of `snapshots`, given newest first, corrected for jumps of the clock: the
-    gap between two consecutive snapshots is clamped to between 0 and `gap_max_s`."""
+def manual_ages(
+    existing: Sequence[KeptSnapshot], rule: RetentionRule, now_s: float
+) -> dict[KeptSnapshot, float]:
+    """Return the age of each manual snapshot in seconds."""
+    snapshots, clock = _in_order(existing), ClockReading(int(now_s * 1000))
+    times = plausible_times([int(snapshot.taken_s * 1000) for snapshot in snapshots], clock.now_ms)
+    keep_ms = int(rule.by_hand_s * 1000)
+    return {
+        snapshot: snapshot.earlier_age_s + clock.age_ms(time_ms, times, keep_ms) / 1000
+        for snapshot, time_ms in zip(snapshots, times, strict=True)
+        if snapshot.by_hand
+    }
+
+
+def earlier_ages(
+    existing: Sequence[KeptSnapshot], gone: Set[Path], rule: RetentionRule, now_s: float
+) -> dict[Path, float]:
+    """Return the new `earlier_age_s` of the manual snapshots that would become younger by the
+    removal of `gone`, because the long gaps between the remaining ones do not count fully."""
+    before = manual_ages(existing, rule, now_s)
+    after = manual_ages([one for one in existing if one.path not in gone], rule, now_s)
+    return {
+        snapshot.path: snapshot.earlier_age_s + before[snapshot] - age_s
+        for snapshot, age_s in after.items()
+        if before[snapshot] - age_s >= 1
+    }
+
+
+def _in_order(snapshots: Sequence[KeptSnapshot]) -> list[KeptSnapshot]:
+    return sorted(snapshots, key=lambda snapshot: (snapshot.zxid, snapshot.taken_s))
+
+
+def _times(snapshots: Sequence[KeptSnapshot]) -> list[float]:
+    """Return the times of `snapshots`, given newest first, without backward jumps of the clock."""
     times = [snapshots[0].taken_s]
     for newer, older in pairwise(snapshots):
-        times.append(times[-1] - min(max(0.0, newer.taken_s - older.taken_s), gap_max_s))
+        times.append(times[-1] - max(0.0, newer.taken_s - older.taken_s))
     return times
 
 

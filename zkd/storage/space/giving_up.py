@@ -1,16 +1,17 @@
 """Decides how many bytes of the history and the snapshots a volume gives up. Pure.
 
 This is the only decision that deletes an archive because of free space. Retention (history.retain,
-snapshot.keep.*) depends on the size of a volume, and never on what is free at one moment.
+snapshot.keep.*) depends on the size of a volume, and never on what is free at one moment. Manual
+snapshots are never given up.
 
 `decide` checks these invariants of its result:
 
     1. Nothing is deleted while the working reserve is whole, or beyond what makes it whole.
     2. Nothing is deleted unless the server writes, waits to write, or was ordered to purge.
     3. Nothing is deleted while another program may take the space, unless that was ordered.
-    4. The last day of history and manual snapshots go only after all other archives.
-    5. They go only for the space without which writes would stop, and only if that yields space.
-    6. They make up for another program's files only while a write is waiting.
+    4. The last day of history goes only after all other archives.
+    5. It goes only for the space without which writes would stop, and only if that yields space.
+    6. It makes up for another program's files only while a write is waiting.
 
 Another program is suspected from the moment at which its files grow into the reserve. The suspicion
 ends when some space has stayed free for CALM_S, because a runaway program would have taken it. If
@@ -59,13 +60,13 @@ class VolumeReading(NamedTuple):
     spare: int
     """The history before its last day, and the automatic snapshots that may be removed."""
     precious: int
-    """The last day of history, and the manual snapshots that may be removed."""
+    """The last day of history."""
     written: int = 0
     """What the server has written since the previous reading."""
     is_waiting: bool = False
     """Whether a full disk keeps the server from writing."""
     is_ordered: bool = False
-    """Whether an operator has run `zkd purge`."""
+    """Whether `zkd purge` or a start on a full disk asks for the space."""
 
 
 @dataclass(frozen=True, slots=True)

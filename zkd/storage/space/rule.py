@@ -47,8 +47,8 @@ class VolumeUsage:
     promised: int = 0
     """The part of `free` that the tree's pending changes and the file `reserve` will take."""
     other: int = 0
-    """The server's files that the rule does not divide: unfinished copies, the newest snapshots,
-    and the file `reserve`."""
+    """The server's files that the rule does not divide: unfinished copies, the newest and the
+    manual snapshots, and the file `reserve`."""
 
     @property
     def archives(self) -> int:

@@ -123,7 +123,6 @@ class Steward:
             reading = survey.reading(usage, now)._replace(
                 written=appended + max(0, usage.other - other),
                 is_waiting=self.is_waiting,
-                is_ordered=self.is_ordered,
             )
             decision = decide(reading, memory)
             self._memories[device] = decision.memory, usage.other

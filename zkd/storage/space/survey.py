@@ -12,7 +12,7 @@ from zkd.storage.space.giving_up import Deletions, VolumeMemory, VolumeReading, 
 from zkd.storage.space.rule import UNLIMITED, VolumeUsage, divide
 
 _ARCHIVES: Final = (HISTORY_NAME, SNAPSHOTS_NAME)
-"""The archives, in the order in which their spare files go, and then their precious ones."""
+"""The archives, in the order in which their spare files go."""
 
 
 class Archive(Protocol):
@@ -118,9 +118,9 @@ class VolumeSurvey:
         return removed
 
     def give_up_at_once(
-        self, most: int = UNLIMITED, *, precious: bool = True, plan: bool = False
+        self, most: int = UNLIMITED, *, precious: bool = False, plan: bool = False
     ) -> Counter[str]:
-        """Free up to `most` bytes of each working reserve, while no server watches the volumes.
+        """Free up to `most` bytes of each working reserve, for `zkd purge` and for a start.
         Without `precious`, only spare files are removed."""
         removed: Counter[str] = Counter()
         for usage in self.with_archives().values():

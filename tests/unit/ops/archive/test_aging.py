@@ -6,17 +6,19 @@ import subprocess
 import sys
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from machines import EMPTY, Clock, Machine, restored
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, GIB, HOUR, MINUTE
 from zkd.ops.archive import recording
-from zkd.ops.archive.expiry_clock import ExpiryClock
-from zkd.ops.archive.names import SegmentFile
+from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.retention import HistoryLimits
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import timelines
+from zkd.storage.aging import ClockReading, ClockWatch
 
 YEAR = 365 * DAY
 
@@ -37,30 +39,87 @@ def live(machine, clock, sender, days):
     return versions
 
 
-def test_a_step_forward_is_trusted_after_an_hour_and_any_other_change_at_once():
-    clock = ExpiryClock()
-    assert clock.read(YEAR, 0) == YEAR
-    assert clock.read(YEAR + 59 * MINUTE, 0) == YEAR + 59 * MINUTE
-    assert clock.read(DAY, 5) == DAY
-    assert clock.read(YEAR, 10) == DAY + 5
-    assert clock.read(YEAR + HOUR - 1, HOUR + 9) == DAY + HOUR + 4
-    assert clock.read(YEAR + HOUR, HOUR + 10) == YEAR + HOUR
-    assert clock.read(2 * YEAR, HOUR + 11) == YEAR + HOUR + 1
-
-
-def test_a_clock_that_is_a_year_ahead_for_minutes_expires_no_history(tmp_path, clock):
-    store, week = FolderStore(tmp_path), HistoryLimits(7 * DAY, GIB)
-    for day in range(1, 7):
-        at_ms = clock.ms - (7 - day) * DAY
-        (tmp_path / SegmentFile("0a0a0a0a", day, day + 1, at_ms, at_ms).name).touch()
-    for error_ms in (0, YEAR, YEAR, 0):
+def test_a_step_of_the_clock_begins_a_new_watch(clock):
+    watch = ClockWatch()
+    for error_ms, watched_days in [(0, 1), (59 * MINUTE, 2), (YEAR, 0), (YEAR, 1), (0, 0), (0, 1)]:
+        clock.ms += DAY
         clock.step(error_ms)
-        recording.trim(store, "0a0a0a0a", week)
-        clock.ms += 20 * MINUTE
-    assert len(store.names()) == 6
-    clock.ms += 3 * DAY
-    recording.trim(store, "0a0a0a0a", week)
-    assert len(store.names()) == 3
+        assert watch.read() == ClockReading(clock.ms, watched_days * DAY)
+
+
+TIMES = st.integers(0, 40 * 24).map(lambda hours: hours * HOUR)
+
+
+@given(st.lists(TIMES), TIMES, TIMES, TIMES.filter(bool))
+def test_an_age_lies_between_the_watch_and_the_clock(times, now_ms, watched_ms, keep_ms):
+    reading = ClockReading(now_ms, watched_ms)
+    horizon_ms = reading.horizon_ms(times, keep_ms)
+    for time_ms in times:
+        age_ms, by_clock_ms = reading.age_ms(time_ms, times, keep_ms), max(0, now_ms - time_ms)
+        assert min(by_clock_ms, watched_ms) <= age_ms <= by_clock_ms
+        assert (age_ms >= keep_ms) == (time_ms <= horizon_ms)
+
+
+class Recorded:
+    """A history with a week's retention. Each hour of writing adds a segment and a snapshot."""
+
+    def __init__(self, folder, clock):
+        self.store, self._clock, self._zxid = FolderStore(folder), clock, 0
+
+    def run(self, hours, *, writes=True):
+        """Start a server, and run it. Return the zxid of the oldest snapshot."""
+        watch = ClockWatch()
+        for _ in range(hours):
+            self._clock.ms += HOUR
+            if writes:
+                self._add(self._clock.ms)
+            recording.trim(self.store, "0a0a0a0a", HistoryLimits(7 * DAY, GIB), watch.read())
+        return timelines(self.store)[0].snapshots[0].zxid
+
+    def _add(self, now_ms):
+        self._zxid += 1
+        segment = SegmentFile("0a0a0a0a", self._zxid - 1, self._zxid, now_ms, now_ms)
+        for file in (segment, SnapshotFile("0a0a0a0a", self._zxid, now_ms)):
+            (self.store.path / file.name).touch()
+
+
+@pytest.mark.parametrize("error_ms", [30 * DAY, 10 * YEAR, -3 * DAY, -10 * YEAR])
+def test_starts_with_a_wrong_clock_expire_no_history(tmp_path, clock, error_ms):
+    history = Recorded(tmp_path, clock)
+    history.run(4 * 24)
+    for _ in range(6):
+        for shown_ms in (error_ms, error_ms, 0):
+            clock.step(shown_ms)
+            assert history.run(1) == 1
+    assert history.run(7 * 24 + 1) == 4 * 24 + 18 + 1, "the wrongly dated files expire, too"
+
+
+def test_a_clock_that_stays_ahead_costs_one_day_of_history(tmp_path, clock):
+    history = Recorded(tmp_path, clock)
+    assert history.run(8 * 24) == 24
+    clock.step(YEAR)
+    assert history.run(48) == 24 + 48 + 24
+
+
+@pytest.mark.parametrize(("hours", "oldest"), [(-2, 1), (-1, 2), (0, 3)])
+def test_the_history_of_an_idle_server_expires_on_time(tmp_path, clock, hours, oldest):
+    history = Recorded(tmp_path, clock)
+    history.run(3)
+    assert history.run(7 * 24 + hours, writes=False) == oldest
+
+
+@pytest.mark.parametrize("error_ms", [30 * DAY, -30 * DAY])
+def test_hourly_backups_with_a_wrong_clock_expire_nothing(tmp_path, clock, error_ms):
+    keys = {"backup.keep.daily": "0", "backup.keep.weekly": "0"}
+    machine = Machine(tmp_path / "data", tmp_path / "to", **keys).install(EMPTY, EnsembleIdentity())
+    first = live(machine, clock, machine.sender(), 5)[0]
+    for shown_ms in [error_ms] * 10 + [0, error_ms] * 5 + [0]:
+        clock.step(shown_ms)
+        clock.ms += HOUR
+        machine.write(clock)
+        machine.flush()
+        machine.backup(machine.sender())
+    assert restored(machine.to, zxid=first.zxid) == first.names()
 
 
 @pytest.mark.parametrize("error_ms", [YEAR, -YEAR])

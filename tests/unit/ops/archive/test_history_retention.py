@@ -9,6 +9,7 @@ from zkd.config import load
 from zkd.config.kinds import DAY, GIB, HOUR, MIB, Retention
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
+from zkd.storage.aging import ClockReading
 
 NOW, OLD = "0000000a", "0000000b"
 WEEK = HistoryLimits(7 * DAY, 1000)
@@ -26,8 +27,9 @@ def snapshot(day: int, timeline: str = NOW) -> SnapshotFile:
     return SnapshotFile(timeline, day, day * DAY)
 
 
-def gone(files: list, today: int, size: int = 1) -> list[str]:
-    return superfluous({file.name: size for file in files}, NOW, WEEK, today * DAY)
+def gone(files: list, today: int, size: int = 1, watched_days: int = 0) -> list[str]:
+    clock = ClockReading(today * DAY, watched_days * DAY)
+    return superfluous({file.name: size for file in files}, NOW, WEEK, clock)
 
 
 def named(*files) -> list[str]:
@@ -41,7 +43,15 @@ def test_the_snapshot_that_the_oldest_moment_needs_stays_with_all_above_it() -> 
 
 
 def test_a_server_that_was_idle_for_months_keeps_its_last_snapshot() -> None:
-    assert gone([snapshot(1), *days(1, 2), snapshot(2)], 200) == named(snapshot(1))
+    files = [snapshot(1), *days(1, 2), snapshot(2)]
+    assert gone(files, 200, watched_days=6) == named(snapshot(1))
+    assert gone(files, 200) == [], "the clock may be wrong"
+
+
+def test_a_snapshot_from_the_future_does_not_keep_the_past_of_an_idle_server() -> None:
+    files = [snapshot(1), *days(1, 3), SnapshotFile(NOW, 3, 3000 * DAY)]
+    assert gone(files, 9, watched_days=6) == []
+    assert gone(files, 10, watched_days=7) == named(*files[:2])
 
 
 def test_segments_without_a_tree_go_by_their_age() -> None:
@@ -59,8 +69,8 @@ def test_an_ended_timeline_goes_as_a_whole_with_its_manifest() -> None:
     sizes = dict.fromkeys(
         [*named(snapshot(1, OLD), *days(1, 2, OLD)), f"{OLD}.json", "notes.txt"], 1
     )
-    assert superfluous(sizes, NOW, WEEK, 9 * DAY) == []
-    assert superfluous(sizes, NOW, WEEK, 10 * DAY) == list(sizes)[:3]
+    assert superfluous(sizes, NOW, WEEK, ClockReading(9 * DAY, 7 * DAY)) == []
+    assert superfluous(sizes, NOW, WEEK, ClockReading(10 * DAY, 8 * DAY)) == list(sizes)[:3]
 
 
 @pytest.mark.parametrize(
@@ -122,5 +132,6 @@ def test_a_snapshot_from_the_future_is_replaced_unless_the_leader_is_as_far_ahea
 
 
 def test_an_ended_timeline_expires_although_its_last_file_is_dated_in_the_future() -> None:
-    ended, present = [*days(1, 3, "0e0e0e0e"), *days(400, 400, "0e0e0e0e")], days(19, 20)
-    assert gone([*ended, *present], 20) == named(*ended)
+    ended, present = [*days(1, 3, "0e0e0e0e"), *days(400, 401, "0e0e0e0e")], days(19, 20)
+    assert gone([*ended, *present], 20, watched_days=8) == named(*ended)
+    assert gone([ended[-1], *present], 20, watched_days=8) == named(ended[-1])

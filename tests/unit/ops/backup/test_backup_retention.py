@@ -37,7 +37,7 @@ def timeline(names: list[str]) -> Timeline:
 
 def test_every_moment_of_a_week_stays_and_then_days_and_weeks() -> None:
     names = life(A, range(1, 2401), list(range(0, 2401, 24)))
-    rule = Rule(93 * DAY + HOUR, 0, 14, 8, 100 * DAY)
+    rule = Rule(93 * DAY + HOUR, 0, 14, 8, 100 * DAY, 0)
     gone = {file.name for file in expired([timeline(names)], [], rule)}
     *old, week = timeline([name for name in names if name not in gone]).restorable()
     assert (week.first_ms, week.last_ms) == (93 * DAY, 100 * DAY)
@@ -49,7 +49,7 @@ def test_no_kept_moment_loses_a_file_wherever_the_removal_stops(seed: int) -> No
     chance = random.Random(seed)
     names = life(A, range(1, 200), [0, *chance.sample(range(1, 200), chance.randrange(9))])
     horizon = chance.randrange(220)
-    rule = Rule(horizon * HOUR, *(chance.randrange(3) for _ in range(3)), 220 * HOUR)
+    rule = Rule(horizon * HOUR, *(chance.randrange(3) for _ in range(3)), 220 * HOUR, 0)
     for file in expired([timeline(names)], [], rule):
         names.remove(file.name)
         left = timeline(names)
@@ -73,12 +73,33 @@ def test_ended_timelines_are_thinned_and_a_living_members_is_left(
         state.record_timeline(A)
         state.record_timeline(C)
         catalog = Catalog(Destination(store, state))
-        list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0, 100 * DAY)))
+        list(purge(catalog, C, me, Rule(93 * DAY, 0, 2, 0, 100 * DAY, 93 * DAY)))
     left = {one.name: one for one in timelines(store)}
     assert (len(left[C].snapshots), len(left[C].files)) == (1, 26)
     assert (len(left[B].snapshots), len(left[B].files)) == ((1, 0) if removed else (2, 59))
     assert (A not in left) == removed
     assert left[B if removed else A].quiet_until() == (0, 0)
+
+
+def test_a_snapshot_from_the_future_does_not_remain_the_newest() -> None:
+    ahead = SnapshotFile(A, 30, 10_000 * DAY)
+    names = [*life(A, range(1, 2401), list(range(0, 2401, 24))), ahead.name]
+    assert ahead in expired([timeline(names)], [], Rule(93 * DAY, 0, 14, 8, 100 * DAY, 0))
+
+
+@pytest.mark.parametrize(("horizon_days", "is_kept"), [(2, True), (4, False)])
+def test_a_timeline_from_the_future_has_ended_when_the_present_one_began(
+    tmp_path: Path, horizon_days: int, is_kept: bool
+) -> None:
+    state, me = BackupState(tmp_path, ""), ServerOrigin("zk1", "/data", 0, ())
+    for name in life(A, range(9001, 9005), [9000]) + life(C, range(73, 99), [72]):
+        (tmp_path / name).touch()
+    with state.locked(""):
+        state.record_timeline(A)
+        state.record_timeline(C)
+        catalog = Catalog(Destination(FolderStore(tmp_path), state))
+        list(purge(catalog, C, me, Rule(horizon_days * DAY, 0, 0, 0, 11 * DAY, 0)))
+    assert bool(catalog.timeline(A).files) == is_kept
 
 
 def test_a_catalogs_timeline_follows_a_new_listing(tmp_path: Path) -> None:

@@ -87,6 +87,7 @@ def test_a_clock_that_jumps_costs_only_the_samples_from_its_future(tmp_path: Pat
     assert run.shown(60, -DAY_S) == []
     run.measure(-DAY_S)
     assert Run(tmp_path).shown(DAY_MINUTES, 0) == [(-DAY_S, True, 1)]
+    assert Run(tmp_path).shown(60, 75) == [(55, True, 1), (75, True, 1)]
 
 
 @pytest.mark.parametrize(

@@ -71,16 +71,15 @@ class _SampleRows:
         self._rows += marshal.dumps(tuple(sample)).ljust(ROW_BYTES)
         del self._rows[: -self._most * ROW_BYTES]
 
-    def drop_since(self, time_ms: int) -> None:
-        while (newest := self.newest()) and newest.time_ms >= time_ms:
-            del self._rows[-ROW_BYTES:]
+    def drop_newest(self) -> None:
+        del self._rows[-ROW_BYTES:]
 
     def _at(self, start: int) -> ChartSample:
         return ChartSample(*marshal.loads(self._rows[start : start + ROW_BYTES]))
 
 
 class SampleStore:
-    """Samples in the order of their times. The store is limited by number and not by age, so a
+    """Samples in the order of their arrival. The store is limited by number and not by age, so a
     clock that is wrong for a moment does not empty it. It is for one thread at a time."""
 
     def __init__(self, earlier: Iterable[ChartSample] = ()) -> None:
@@ -101,23 +100,26 @@ class SampleStore:
         return sample
 
     def last(self, minutes: int, now_ms: int) -> list[ChartSample]:
-        """Return the samples of the last minutes; beyond RECENT_MINUTES, only the peaks."""
+        """Return the samples of the last minutes; beyond RECENT_MINUTES, only the peaks. Where the
+        clock was set back, the later measurements hide the earlier ones."""
         samples = self._recent if minutes <= RECENT_MINUTES else self._peaks
-        return [
-            sample for sample in samples if now_ms - minutes * MINUTE_MS <= sample.time_ms <= now_ms
-        ]
+        shown: list[ChartSample] = []
+        for sample in samples:
+            if now_ms - minutes * MINUTE_MS <= sample.time_ms <= now_ms:
+                while shown and shown[-1].time_ms >= sample.time_ms:
+                    shown.pop()
+                shown.append(sample)
+        return shown
 
     def peaks(self) -> list[ChartSample]:
         """Return the highest values of each minute, with the time of the minute's last sample."""
         return list(self._peaks)
 
     def _add(self, sample: ChartSample) -> None:
-        for samples in (self._recent, self._peaks):
-            samples.drop_since(sample.time_ms)  # the clock may have been set back
         self._recent.append(sample)
         before, minute = self._peaks.newest(), sample.time_ms // MINUTE_MS
         if before and not sample.after_gap and before.time_ms // MINUTE_MS == minute:
-            self._peaks.drop_since(before.time_ms)
+            self._peaks.drop_newest()
             highest = tuple(map(_higher, before.values, sample.values))
             sample = ChartSample(sample.time_ms, before.after_gap, highest)
         self._peaks.append(sample)
