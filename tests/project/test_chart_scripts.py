@@ -15,6 +15,8 @@ import pytest
 import yaml
 
 import zkd
+import zkd.testing
+from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.secured import between_members
@@ -221,6 +223,44 @@ def test_a_single_member_restores_only_when_confirmed(start, tmp_path):
     assert start("*", RESTORE_AT="") == [RESTORE]
     with pytest.raises(Waits):
         start("*", RESTORE_AT="")
+
+
+@pytest.mark.system
+def test_a_restore_is_not_repeated_over_the_later_backups_of_its_release(
+    start, tmp_path, tmp_path_factory, monkeypatch, capsys
+):
+    store = tmp_path_factory.mktemp("store")
+    monkeypatch.setenv("RCLONE_CONFIG", os.devnull)
+    monkeypatch.setenv("RCLONE_CONFIG_STORE_TYPE", "local")
+    first, second = store / "first", store / "second"
+    elsewhere = {"RESTORE_FROM": str(first), "RESTORE_AT": "", "BACKUP_TO": str(second)}
+    latest = elsewhere | {"BACKUP_TO": f"{first}/"}
+    earlier = latest | {"RESTORE_AT": "0x2"}
+
+    def back_up(server, to):
+        to.mkdir(exist_ok=True)
+        server.client().create("/n", sequence=True)
+        zkd_process("backup", "--data", server.data_dir, "--to", to, status=0)
+
+    with zkd.testing.server(frontends=1) as server:
+        back_up(server, first)
+        assert start("*ee", **elsewhere) == start("*ee", **latest) == [RESTORE]
+        assert start("*ee", **earlier) == [f"{RESTORE} --at 0x2"]
+        server.stop()
+        zkd_process("restore", first, "--data", server.data_dir, "--replace", status=0)
+        server.start()
+        back_up(server, second)
+        back_up(server, first)
+    assert start("*ee", **latest) == [RESTORE]
+    for environ in (elsewhere, earlier):
+        with pytest.raises(Waits):
+            start("*ee", **environ)
+        assert f"restore.from={environ['BACKUP_TO']}" in capsys.readouterr().out
+    (tmp_path / "restoring").touch()
+    assert start("*ee", **elsewhere) == [RESTORE]
+    monkeypatch.setenv("RCLONE_CONFIG_STORE_TYPE", "unknown")
+    with pytest.raises(SystemExit, match=r"backup\.to"):
+        start("*ee", **elsewhere)
 
 
 def test_an_interrupted_restore_is_repeated(start, tmp_path):

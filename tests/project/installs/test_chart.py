@@ -91,6 +91,9 @@ def test_the_values_become_keys_of_zoo_cfg() -> None:
         assert server[key] == "true"
     assert "bucket/new/" in server["backup.put"]
     assert "bucket/old/" in restore["backup.get"]
+    variables = {one["name"]: one.get("value") for one in pod["initContainers"][-1]["env"]}
+    assert variables["RESTORE_FROM"].startswith("bucket/old")
+    assert f"{variables['BACKUP_TO'].rstrip('/')}/{{name}}" in server["backup.get"]
 
 
 def pod_of(values: dict[str, Any], *options: str) -> dict[str, Any]:

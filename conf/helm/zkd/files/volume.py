@@ -19,6 +19,7 @@ from zkd.storage.txnlog.log import LogReader
 
 DATA = Path("/data")
 JOIN = "ensemble.join"
+RCLONE_NO_DIRECTORY = 3
 RESIZE = 'see "Change the number of members" in docs/kubernetes.md'
 
 
@@ -112,10 +113,34 @@ def import_bitnami(old: Path, environ: Mapping[str, str], *, is_alone: bool) -> 
     old.write_text("This file keeps Apache ZooKeeper from starting without zkd's writes.\n")
 
 
-def restore(pod: str, at: str, *, is_alone: bool) -> None:
-    mark = DATA / "restoring"
-    if is_alone:
-        print("a single member cannot tell a new release from a lost volume; to restore, run:")
+def has_restored_ensemble(path: str) -> bool:
+    """Whether an ensemble that began with a restore has sent a backup to this path of the store."""
+    from zkd.ops.archive.manifest import Manifest
+
+    command = ["rclone", "cat", "--max-depth=1", "--include=????????.json", f"store:{path}"]
+    done = subprocess.run(command, stdout=subprocess.PIPE, check=False)
+    if done.returncode not in (0, RCLONE_NO_DIRECTORY):
+        sys.exit(f"cannot read {path} (backup.to), which may have newer data than restore.from")
+    return any(Manifest.decode(line, path).ensemble.floor for line in done.stdout.splitlines())
+
+
+def doubt_about_restore(environ: Mapping[str, str], *, is_alone: bool) -> str:
+    """Return why these empty volumes may be lost ones instead of new ones, or an empty text."""
+    own, source = (environ.get(name, "").rstrip("/") for name in ("BACKUP_TO", "RESTORE_FROM"))
+    is_latest = own == source and not environ["RESTORE_AT"]
+    if own and not is_latest and has_restored_ensemble(own):
+        return (
+            "backup.to has the backup of an ensemble that was restored before, so this restore "
+            f"may discard its later writes. To get those, set restore.from={environ['BACKUP_TO']} "
+            "without restore.at, and restart all members together"
+        )
+    return "a single member cannot tell a new release from a lost volume" if is_alone else ""
+
+
+def restore(pod: str, environ: Mapping[str, str], *, is_alone: bool) -> None:
+    mark, at = DATA / "restoring", environ["RESTORE_AT"]
+    if doubt := doubt_about_restore(environ, is_alone=is_alone):
+        print(f"{doubt}. To restore with the present values, run:")
         print(f"kubectl exec {pod} -c volume -- touch {mark}")
         while not mark.exists():
             time.sleep(1)
@@ -137,7 +162,7 @@ def fill(pod: str, me: int, size: int, environ: Mapping[str, str]) -> None:
     elif me == 0 and "RESTORE_AT" in environ:
         print(environ.get("STORE", ""))
         if is_new_ensemble(size):
-            restore(pod, environ["RESTORE_AT"], is_alone=size == 1)
+            restore(pod, environ, is_alone=size == 1)
         else:
             print("the ensemble has data, so nothing is restored")
     else:

@@ -81,6 +81,8 @@ spec:
         {{- include "zkd.s3" . | nindent 8 }}
         - {name: STORE, value: "restore.from is {{ .Values.restore.from }} at {{ .Values.s3.endpoint }}"}
         - {name: RESTORE_AT, value: {{ quote .Values.restore.at }}}
+        - {name: RESTORE_FROM, value: {{ quote .Values.restore.from }}}
+        - {name: BACKUP_TO, value: {{ ternary .Values.backup.to "" .Values.backup.enabled | quote }}}
         {{- end }}
         {{- if .Values.persistence.importBitnami }}
         - {name: IMPORT_BITNAMI, value: "true"}
