@@ -43,7 +43,7 @@ _STATES = {
 @options.settings("Set a key of the new server; an empty VALUE removes it. May be repeated.")
 @options.output("The new server's configuration file.", default=f"{SERVICE_CONFIGS}/zoo.cfg")
 @options.wait("Switch back if zkd makes no progress for this long.", default="60s")
-@options.yes("Switch back although the settings or the old installation have changed.")
+@options.yes("Switch back although sessions will end, or the settings or old files have changed.")
 @options.accept_log_end("If the old log is damaged or truncated, import as much as can be read.")
 @options.server(options.ANSWER_S, argument=False, new_data=True)
 @options.as_json("Print a JSON object with state and config, and the plan if one was made.")

@@ -22,6 +22,7 @@ from zkd.base.system import rights
 from zkd.config.model import Config
 from zkd.storage.files import (
     HISTORY_NAME,
+    KEY_NAME,
     LIVE_FILES,
     LOG_NAME,
     OLD_LOG_NAME,
@@ -53,7 +54,9 @@ KEY_FILES = (
 
 
 def key_files(config: Config) -> Iterator[Path]:
-    """The files with secrets that a configuration names."""
+    """The files with secrets that a configuration names or implies."""
+    if config.servers:
+        yield config.data_dir / KEY_NAME
     for attribute in KEY_FILES:
         path = attrgetter(attribute)(config)
         if path is not None:

@@ -142,14 +142,6 @@ def _members(config: Config) -> Iterator[Risk]:
     elif reached and not tls:
         what = "traffic between servers is not encrypted"
         yield Risk("C", "sslQuorum", what, "sslQuorum=true, portUnification=false")
-    if "session.key" not in config.raw:
-        what = (
-            "anyone who sees a session ID can compute the session's password and hijack the session"
-        )
-        mend = (
-            "session.key=FILE, the same on all members (not possible with Apache ZooKeeper members)"
-        )
-        yield Risk("C", "session.key", what, mend)
 
 
 def _clients_as_members(config: Config, share_a_ca: StoreComparison) -> Iterator[Risk]:

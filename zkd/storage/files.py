@@ -40,16 +40,19 @@ SAVED = ".saved"
 MEMBERS_NAME = "members.json"
 IDENTITY_NAME = "identity.json"
 PROGRESS_NAME = "progress.json"
+KEY_NAME = "ensemble.key"
+KEY_UNUSED_NAME = "ensemble.key.unused"
+"""An empty file in dataDir that keeps new sessions from using the session key in KEY_NAME."""
 PERMIT_NAME = "initialize"
 """A file in dataDir that lets a server start without data in spite of datadir.autocreate=false, or
 once in spite of db.autocreate=false."""
 END_SESSIONS_NAME = "end-sessions"
 """A file in dataDir that makes the next process that opens the data end all sessions, once."""
-SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
+SMALL_FILES: tuple[str, ...] = ("myid", "session.key", KEY_NAME, MEMBERS_NAME, IDENTITY_NAME)
 """The names of the small files in dataDir that the next start needs."""
 LIVE_FILES = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
-    *("process-starts.json", PROGRESS_NAME, "observers/*"),
+    *("process-starts.json", PROGRESS_NAME, KEY_UNUSED_NAME, "observers/*"),
     *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*"),
 )
 """Glob patterns of the files that a running server uses, or needs at its next start."""

@@ -5,7 +5,7 @@
     electing/             leader election
     leading/              the leader and the observer master
     learning/             followers and observers
-    sessions/             pure rules for the expiry, leases and resumption of client sessions
+    sessions/             pure rules for the expiry, leases, resumption and key of client sessions
     state.py history.py   the epochs, log positions and configurations that all roles share
     quorum.py reconfiguration.py identities.py   majorities, changes of members, ensemble IDs
     progress.py           how far each voter's disk has got, which reveals an old copy

@@ -15,6 +15,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.election import Doubt
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Authinfo, Packet
+from zkd.base.session_key import SessionKey
 from zkd.config.servers import Membership, ServerLine
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import Notification, ServerState
@@ -95,6 +96,20 @@ class SaveIdentity:
     """Store this server's ensemble identity, durably before the next output."""
 
     identity: EnsembleIdentity
+
+
+@dataclass(frozen=True, slots=True)
+class SaveSessionKey:
+    """Store the ensemble's session key, durably before the next output, and use it as it says."""
+
+    key: SessionKey
+
+
+@dataclass(frozen=True, slots=True)
+class SessionKeyAwaited:
+    """The session key is unused, because this leader has not seen these members store it."""
+
+    members: frozenset[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -489,6 +504,8 @@ Output = (
     | InstallSnapshot
     | SaveLists
     | SaveIdentity
+    | SaveSessionKey
+    | SessionKeyAwaited
     | SaveProgress
     | RolledBack
     | PutAside

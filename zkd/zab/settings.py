@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from zkd.base.budget import AFTER_SNAPSHOT
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.session_key import SessionKey
 from zkd.zab.leading.synchronize import DiffLimits
 from zkd.zab.progress import DiskMarks
 
@@ -119,3 +120,7 @@ class StoredState:
     """A random ID that this server proposes as the ensemble ID if the ensemble has none."""
     progress: DiskMarks | None = None
     """The marks of the voters' disks. With None the server behaves like release 1.1.0."""
+    session_key: SessionKey | None = None
+    """The ensemble's session key. With None the server behaves like release 1.3.0."""
+    new_secret: str = field(default="", repr=False)
+    """A random secret that this server, as a leader, makes the session key if there is none."""

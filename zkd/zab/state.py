@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.session_key import SessionKey
 from zkd.config.servers import Membership
 from zkd.zab import outputs
 from zkd.zab.electing.lists import Served, begun, established, others, text_with
@@ -53,6 +54,8 @@ class PeerState:
         self.doubts = stored.doubts
         self.identity = stored.identity
         self.new_id = stored.new_id
+        self.session_key = stored.session_key
+        self.new_secret = stored.new_secret
         self.progress = stored.progress
         if self.progress is not None and self.progress.ensemble != self._owner():
             self.progress = DiskMarks()
@@ -159,6 +162,13 @@ class PeerState:
     def highest_epoch(self) -> int:
         """The highest epoch that may have been used. A new leader must choose a higher one."""
         return self.accepted if self.identity is None else max(self.accepted, self.identity.floor)
+
+    # ---- the session key (`sessions/keys.py`)
+
+    def keep_session_key(self, key: SessionKey) -> None:
+        if self.session_key is not None and key != self.session_key:
+            self.session_key = key
+            self.out.append(outputs.SaveSessionKey(key))
 
     # ---- the marks of the voters' disks (`progress.py`)
 

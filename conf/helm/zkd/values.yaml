@@ -95,7 +95,7 @@ auth:
     serverUsers: member
     learnerUser: ""     # the user that members log in as; default: the first of serverUsers
     existingSecret: ""  # with the key quorum-server-password
-  sessionKeySecret: ""  # with the key session.key (docs/security.md)
+  sessionKeySecret: ""  # with the key session.key; by default the members make one
 
 metrics:
   enabled: false

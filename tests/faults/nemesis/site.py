@@ -137,6 +137,11 @@ class Site(AsyncEnsemble):
         for sid, release in enumerate(self.topology.releases, 1):
             if release == PREVIOUS:
                 self.sources[sid] = last_release()
+        if PREVIOUS in self.topology.releases and APACHE not in self.topology.releases:
+            # All members may get this checkout, and one may go back. No session may end then.
+            (key := self.folder / "session.key").touch(0o600)
+            key.write_text("the same key on all members\n")
+            self.settings["session.key"] = str(key)
         with contextlib.ExitStack() as stack:
             for disk in self.disks.values():
                 stack.enter_context(disk)

@@ -8,13 +8,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.harness import apache
+from tests.harness import apache, wire
 from tests.harness.commands import zkd_process
 from tests.harness.errors import assert_error
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd.ops.migration import old_server
 from zkd.ops.migration.record import read_record
+from zkd.zab.sessions.tracker import password_of
 
 pytestmark = [
     pytest.mark.apache,
@@ -67,10 +68,16 @@ def test_a_server_goes_to_zkd_and_back_with_its_session(tmp_path) -> None:
         assert json.loads(migrate("--switch", "--json").stdout)["state"] == "migrated"
         assert "zkd" in four_letters(old.port, "srvr")
         write(b"z" * 3_000_000)
+        with wire.Client(old.port) as later:
+            secret = later.session.session
+            assert later.session.password != password_of(secret)
+        refused = migrate("--switch-back", status=2).stderr
+        assert_error(refused, "confirmation_required", hex(secret))
+        assert hex(session) not in refused
         read_record(config).new.stop()
         assert subprocess.run(old.command(), capture_output=True, timeout=60).returncode != 0
 
-        migrate("--switch-back")
+        assert hex(secret) in migrate("--switch-back", "--yes").stdout
         assert "zkd" not in four_letters(old.port, "srvr")
         until(lambda: client.connected, 120)
         assert client.get("/held")[0] == b"z" * 3_000_000

@@ -388,13 +388,16 @@ def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
     assert "zkd" in facts[1]["version"]
 
 
-def test_in_an_ensemble(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_key_set", [False, True])
+def test_in_an_ensemble(tmp_path: Path, is_key_set: bool) -> None:
     def codes() -> list[str]:
         return [one["code"] for one in leader.get("/overview")["problems"]]
 
-    (key := tmp_path / "key").touch(0o600)
-    key.write_text("the same key on all members\n")
-    settings = QUICK | {"console.write": "true", "frontends": 1, "session.key": str(key)}
+    settings = QUICK | {"console.write": "true", "frontends": 1}
+    if is_key_set:
+        (key := tmp_path / "key").touch(0o600)
+        key.write_text("the same key on all members\n")
+        settings["session.key"] = str(key)
     with ensemble(3, settings=settings) as three:
         leads = three.leader()
         one, other = (member for member in three.members.values() if member is not leads)

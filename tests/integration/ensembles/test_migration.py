@@ -7,19 +7,23 @@ the end, node by node and Stat by Stat.
 from __future__ import annotations
 
 import asyncio
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import zkd_process
 from tests.harness.trees import furnish, tree_of
+from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import SHAPE, EnsembleLoad, clients
 from tests.integration.ensembles.scenes import below, cases, same_trees
 from zkd.ops.migration import old_server
 from zkd.ops.migration.record import read_record
+from zkd.zab.sessions.tracker import password_of
 
 TOP = "/furnished"
 
@@ -52,6 +56,12 @@ async def test_servers_are_replaced_one_at_a_time_and_back(kinds: str) -> None:
             assert len(below(tree, "/between")) == len(written)
 
 
+def has_secret_passwords(members: AsyncEnsemble) -> bool:
+    host, port = members.address(1)
+    with closing(wire.Client(port, 30.0, host)) as client:
+        return client.session.password != password_of(client.session.session)
+
+
 def stop_zkd(config: Path) -> None:
     if record := read_record(config):
         record.new.stop()
@@ -67,12 +77,13 @@ async def test_zkd_migrate_switches_each_member_under_load_and_back() -> None:
         hosts = ",".join(f"{host}:{port}" for host, port in members.addresses())
         with ExitStack() as cleanup:
 
-            async def migrate(sid: int, option: str) -> None:
+            async def migrate(sid: int, option: str, *more: str) -> None:
                 new = members.folder / f"{sid}-new"
                 places = ["--output", new / "zoo.cfg", "--set", f"dataDir={new}/data"]
                 load.note(f"zkd migrate {option} on {sid}")
                 old = members.member_folder(sid)
-                await asyncio.to_thread(zkd_process, "migrate", old, *places, "-s", hosts, option)
+                words = ["migrate", old, *places, "-s", hosts, option, *more]
+                await asyncio.to_thread(zkd_process, *words)
                 assert ("zkd" in await members.answer(sid, "srvr")) == (option == "--switch")
                 await load.served()
 
@@ -83,9 +94,11 @@ async def test_zkd_migrate_switches_each_member_under_load_and_back() -> None:
                 for sid in (1, 2, 3):
                     await migrate(sid, "--switch")
                 furnish(members.address(2), "/between")
+                await until_async(partial(has_secret_passwords, members))
                 leader = await members.leader()
                 for sid in sorted(members.places, key=lambda sid: sid == leader):
-                    await migrate(sid, "--switch-back")
+                    # The load's short sessions have secret passwords, and end before they can move.
+                    await migrate(sid, "--switch-back", "--yes")
                 await load.come_to_rest()
                 tree = await tree_of(members.address(await members.leader()))
                 assert below(tree, TOP) == written

@@ -108,6 +108,11 @@ def start_services(host: Machine, starts: int) -> None:
     assert shell(host, f"{RUNNING}; systemctl --failed --no-legend").split() == ["active"] * 4
 
 
+def await_new_owner(host: Machine, owner: str) -> None:
+    """Wait until Kafka has registered with another session than the one in the line `owner`."""
+    until(lambda: shell(host, f"{BROKER} | grep ephemeralOwner || true") not in ("", owner), 120)
+
+
 @pytest.mark.timeout(1800)
 def test_kafka_outlasts_a_switch_a_reinstallation_reboots_and_a_rollback(
     newer: Path, disk: Path, tmp_path: Path
@@ -143,8 +148,14 @@ def test_kafka_outlasts_a_switch_a_reinstallation_reboots_and_a_rollback(
                 assert_error(attempt(host, "zkd migrate --switch-back --yes")[1], "other_service")
                 assert kind_of(host) == "Z"
                 shell(host, "systemctl unmask zookeeper")
-                assert attempt(host, "zkd migrate --switch-back")[0] == 0
-                assert (kind_of(host), shell(host, identity)) == ("A", before)
+                # Kafka has connected since the migration, so its session has a secret password.
+                *services, owner = before.splitlines()
+                refusal = attempt(host, "zkd migrate --switch-back")[1]
+                assert_error(refusal, "confirmation_required", owner.split()[-1])
+                assert attempt(host, "zkd migrate --switch-back --yes")[0] == 0
+                assert kind_of(host) == "A"
+                await_new_owner(host, owner)
+                assert shell(host, identity).splitlines()[:-1] == services
                 start_services(host, 4)
     with booted(disk) as host:
         host.run(of_package)

@@ -42,7 +42,6 @@ def keys_of(found: list[risks.Risk]) -> dict[str, str]:
         ("clientPort=1\nskipACL=yes", "skipACL", "F"),
         ("clientPort=1", "clientPort", "D"),
         (f"clientPort=1\n{MEMBERS}", "sslQuorum", "F"),
-        (f"clientPort=1\n{MEMBERS}", "session.key", "C"),
         ("clientPort=1\n4lw.commands.whitelist=*", "4lw.commands.whitelist", "C"),
         (
             "clientPort=1\nDigestAuthenticationProvider.digestAlg=MD5",
@@ -96,7 +95,7 @@ LOOPBACK = "clientPort=1\nclientPortAddress=127.0.0.1\naudit.enable=true\n"
 SASL = "sessionRequireClientSASLAuth=true\n"
 STORES = "{0}keyStore.location=/k\n{0}trustStore.location=/t\n"
 TLS = "secureClientPort=1\naudit.enable=true\n" + STORES.format("ssl.")
-QUORUM = f"{TLS}{MEMBERS}session.key=/k\n"
+QUORUM = f"{TLS}{MEMBERS}"
 QUORUM_TLS = f"{QUORUM}sslQuorum=true\n" + STORES.format("ssl.quorum.")
 ANY_HOST = "ssl.quorum.hostnameVerification=false"
 ANY_CLIENT = "clientHostnameVerification"

@@ -68,6 +68,8 @@ class Kind:
     ROOM: Final = 0x7A50
     FULL: Final = 0x7A51
     MARKS: Final = 0x7A60
+    SESSION_KEY: Final = 0x7A70
+    KEY_HOLDERS: Final = 0x7A71
 
 
 NAMES: Final[dict[int, str]] = {
@@ -453,6 +455,18 @@ def read_marks(data: bytes | None) -> dict[int, int]:
     if data is None or len(data) % _MARK.size:
         raise Malformed("MARKS does not consist of pairs of a server ID and a zxid")
     return dict(_MARK.iter_unpack(data))
+
+
+def holders(has_key: Mapping[int, bool]) -> bytes:
+    """Encode the data of KEYHOLDERS: whether each observer has stored the session key."""
+    return b"".join([_VALID.pack(sid, has) for sid, has in has_key.items()])
+
+
+def read_holders(data: bytes | None) -> dict[int, bool]:
+    """Decode the data of KEYHOLDERS. Raises Malformed."""
+    if data is None or len(data) % _VALID.size:
+        raise Malformed("KEYHOLDERS does not consist of pairs of a server ID and a boolean")
+    return dict(_VALID.iter_unpack(data))
 
 
 def revalidate(session: int, timeout_ms: int) -> bytes:

@@ -267,10 +267,10 @@ class OwnSettings:
         "session.key",
         kinds.PATH,
         Path(),
-        "File with the secret from which session passwords are derived. All members need the same "
-        "secret.",
-        default_text="standalone: session.key in dataDir, created automatically; with server "
-        "lines: none, so passwords are derived as in Apache ZooKeeper",
+        "File with the secret from which all session passwords are derived, in place of the key "
+        "that the servers make. All members need the same secret.",
+        default_text="a key in dataDir, created automatically: session.key, or ensemble.key with "
+        "server lines",
     )
     watch_limit_connection: int = own(
         "watch.limit.connection",

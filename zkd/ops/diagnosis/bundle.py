@@ -38,6 +38,7 @@ from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.checkup import file_object, wrong_permissions
 from zkd.ops.diagnosis.requests import rows_of
 from zkd.ops.local.processes import answers_at, folder_of_server
+from zkd.storage.files import KEY_NAME
 from zkd.telemetry.logs.event_file import FILE_NAME
 from zkd.telemetry.logs.format import stamp
 from zkd.telemetry.logs.settings import read_settings
@@ -169,7 +170,8 @@ _STILL_USABLE: Final = ("dataDir", "dataLogDir", "log.config", "runtime.dir", "n
 
 def _learn_key_files(redactor: Redactor, config: Config) -> None:
     """Read the files with secrets, which are never part of a bundle themselves."""
-    for path in (*exposures.key_files(config), config.data_dir / "session.key"):
+    made = (config.data_dir / "session.key", config.data_dir / KEY_NAME)
+    for path in (*exposures.key_files(config), *made):
         with suppress(OSError):
             if path.is_file() and path.stat().st_size <= KEY_FILE_BYTES:
                 is_jaas = path == config.login_config

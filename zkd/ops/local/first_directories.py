@@ -23,6 +23,8 @@ from zkd.config.loader import data_directories, examine
 from zkd.storage.apache.log_file import FOLDER as APACHE
 from zkd.storage.files import (
     IDENTITY_NAME,
+    KEY_NAME,
+    KEY_UNUSED_NAME,
     LOG_NAME,
     MEMBERS_NAME,
     OLD_LOG_NAME,
@@ -37,7 +39,7 @@ from zkd.zab.quorum import verifier_of
 
 MYID = "myid"
 _DATA = (LOG_NAME, OLD_LOG_NAME, TREES)
-_KNOWN = (IDENTITY_NAME, MEMBERS_NAME, PROGRESS_NAME, "diverged.json")
+_KNOWN = (IDENTITY_NAME, KEY_NAME, KEY_UNUSED_NAME, MEMBERS_NAME, PROGRESS_NAME, "diverged.json")
 """The files in which a member remembers its ensemble."""
 _HAS_DATA = "this directory already contains server data"
 _GROWING = 'docs/members.md, "From one server to three, and back"'

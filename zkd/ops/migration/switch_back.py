@@ -13,26 +13,31 @@ import apsw
 from zkd import config as configuration
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
+from zkd.base.units import hexadecimal
 from zkd.config import Config, running
+from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.migration import host_units, installing, old_data
 from zkd.ops.migration.members import MemberProbe, is_alone, runs_zkd
 from zkd.ops.migration.plan import MigrationOrder
 from zkd.ops.migration.record import MigrationRecord, MigrationStage, locked, read_record
 from zkd.ops.migration.services import POLL_S, systemctl, unit_properties, wait_until
 from zkd.storage.database import leaving_no_trace
-from zkd.storage.files import find_log
-from zkd.storage.txnlog.log import LogReader
+from zkd.storage.files import KEY_NAME, find_log
+from zkd.storage.txnlog.log import MAX_ZXID, LogReader
+from zkd.zab.sessions.tracker import is_keyed
 
 ELECTION_S: Final = 30.0
 """How long the other members may take to elect a leader after this member has stopped."""
 RESTART_S: Final = 120.0
 """The least time that Apache ZooKeeper gets to load its data and to serve."""
 _GONE_SHOWN: Final = 5
+_SESSIONS_SHOWN: Final = 20
 
 
 def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
     """Roll back a migration, whether finished or interrupted. `is_confirmed` means that the
-    operator has adapted Apache ZooKeeper to all changes since the migration. Raises OperatorError.
+    operator has adapted Apache ZooKeeper to all changes since the migration, and accepts the end of
+    the sessions with secret passwords. Raises OperatorError.
     """
     if read_record(order.config) is None:
         what = "no server is migrated to this configuration, or it is rolled back already"
@@ -44,11 +49,12 @@ def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
         if record.stage in (MigrationStage.STARTING, MigrationStage.MIGRATED):
             host_units.mount(record)
             config = running.load(order.config, {})
-            if changes := _changes(record, config):
-                if not is_confirmed:
-                    what = f"Apache ZooKeeper may be unable to take over: {'; '.join(changes)}"
-                    mend = "bring its installation up to date (docs/migration.md), then add --yes"
-                    raise OperatorError(what, record.config, mend, code="confirmation_required")
+            changes, ending = _changes(record, config), _ending_sessions(order, record, config)
+            if not is_confirmed:
+                _require_no_loss(record, changes, ending)
+            if ending:
+                order.say(f"warning: {ending}")
+            if changes:
                 _update_java_options(record, config)
             members = MemberProbe(config, order.target)
             if members.own().mode in ("leader", "follower"):
@@ -57,6 +63,38 @@ def switch_back(order: MigrationOrder, *, is_confirmed: bool) -> None:
             exports = is_alone(config) and record.unchanged_zxid is None
             old_data.prepare_return(record, config, exports=exports)
         go_back(order, record)
+
+
+def _require_no_loss(record: MigrationRecord, changes: list[str], ending: str) -> None:
+    """Raise OperatorError if there are changes since the migration, or sessions that will end."""
+    if changes:
+        what = f"Apache ZooKeeper may be unable to take over: {'; '.join(changes)}"
+        what += f"; also, {ending}" if ending else ""
+        mend = "bring its installation up to date (docs/migration.md), then add --yes"
+        raise OperatorError(what, record.config, mend, code="confirmation_required")
+    if ending:
+        mend = "stop their clients, or add --yes to accept that (docs/migration.md)"
+        raise OperatorError(ending, record.config, mend, code="confirmation_required")
+
+
+def _ending_sessions(order: MigrationOrder, record: MigrationRecord, config: Config) -> str:
+    """Describe the open sessions whose passwords Apache ZooKeeper cannot check; "" if none."""
+    fate = "will end when their clients connect to Apache ZooKeeper"
+    is_set = "session.key" in config.raw
+    try:
+        with record.new.as_user(), leaving_no_trace():
+            if not (is_set or (config.data_dir / KEY_NAME).exists()):
+                return ""
+            with closing(current_tree(config, MAX_ZXID)) as tree:
+                ending = sorted(one for one in tree.sessions() if is_set or is_keyed(one))
+    except (OperatorError, OSError, apsw.Error):  # damage must not prevent a rollback
+        order.say(f"warning: sessions that were opened since the migration has finished {fate}")
+        return ""
+    if not ending:
+        return ""
+    shown = ", ".join(map(hexadecimal, ending[:_SESSIONS_SHOWN]))
+    more = f" and {len(ending) - _SESSIONS_SHOWN} more" if len(ending) > _SESSIONS_SHOWN else ""
+    return f"the sessions with secret passwords {fate}: {shown}{more}"
 
 
 def _changes(record: MigrationRecord, config: Config) -> list[str]:

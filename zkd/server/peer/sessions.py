@@ -9,28 +9,19 @@ for TLS handshakes, any session may be theirs, so all are kept for a limited tim
 from __future__ import annotations
 
 import hmac
-import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import Answer
 from zkd.base.bus.sockets import Outbox
-from zkd.server.peer import session_passwords
-from zkd.zab.sessions.tracker import (
-    SessionTracker,
-    clamp_timeout,
-    first_session_id,
-    next_session_id,
-    password_of,
-)
+from zkd.server.peer.session_passwords import SessionPasswords
+from zkd.zab.sessions.tracker import SessionTracker, clamp_timeout
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.plugins.api import Identity
 
-STANDALONE_ID = 1
-"""The first byte of session IDs on a server without a myid."""
 STALL_MS = 100
 """The delay of the peer's event loop above which session expiries are postponed."""
 
@@ -99,8 +90,7 @@ class SessionTable:
         """The owner of each open session; None until its client connects in the current role."""
         self.grace_ms = 0
         """The extra time after a session's timeout before the session expires."""
-        self.key = session_passwords.session_key(config)
-        self._next = 0
+        self.passwords = SessionPasswords(config)
         self._touch_ms = max(50.0, min(250.0, config.tick_time / 8))
         self.given_back_ms = 0.0
 
@@ -119,18 +109,13 @@ class SessionTable:
 
     def new(self, timeout_ms: int) -> tuple[int, int, bytes]:
         """Return the ID, the negotiated timeout and the password of a new session."""
-        if not self._next:
-            my_id = self.config.my_id
-            server = STANDALONE_ID if my_id is None else my_id
-            self._next = first_session_id(server, int(time.time() * 1000))
-        while self._next in self.owners:
-            self._next = next_session_id(self._next)
-        session = self._next
-        self._next = next_session_id(session)
+        session = self.passwords.next_id()
+        while session in self.owners:
+            session = self.passwords.next_id()
         return session, self.clamp(timeout_ms), self.password(session)
 
     def password(self, session: int) -> bytes:
-        return password_of(session, self.key)
+        return self.passwords.of(session)
 
     def password_fits(self, session: int, password: bytes) -> bool:
         """Return whether this is the session's password, comparing in constant time."""

@@ -13,7 +13,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
 from zkd.base.system.ownership import give_to_owner
-from zkd.storage import identity
+from zkd.storage import identity, session_key
 from zkd.storage.files import MEMBERS_NAME, find_log
 from zkd.storage.repair.aside import Folders
 from zkd.storage.settings import StorageSettings
@@ -25,7 +25,7 @@ from zkd.storage.txnlog.replay import replayer
 
 def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
     """Give a stopped server's data a new ensemble ID as an independent copy, and remove its list of
-    members. Returns the previous identity. Raises OperatorError."""
+    members and its session key. Returns the previous identity. Raises OperatorError."""
     path = find_log(log_dir)
     if not path.exists():
         mend = "first copy the dataDir and dataLogDir of the original server there"
@@ -41,6 +41,7 @@ def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
         identity.write(data_dir, before.forked(epoch))
         with writing(data_dir):
             (data_dir / MEMBERS_NAME).unlink(missing_ok=True)
+            session_key.discard(data_dir)
             sync_folder(data_dir)
     for folder in {data_dir, log_dir}:
         give_to_owner(folder)

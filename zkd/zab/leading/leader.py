@@ -33,6 +33,7 @@ from zkd.base.jute.quorum import (
     Packet,
     name,
     read_differs,
+    read_holders,
     read_int,
     read_long,
     read_request,
@@ -46,6 +47,7 @@ from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
 from zkd.zab.leading.broadcast import Broadcast
 from zkd.zab.leading.handover import LeadershipTransfer, is_electable
+from zkd.zab.leading.key_holders import KeyUse
 from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
 from zkd.zab.leading.learners import Disputes, Learners, PhaseQuorum
 from zkd.zab.outputs import (
@@ -105,6 +107,7 @@ class Leader:
         self.broadcast = Broadcast(state, learners)
         self._quorum = PhaseQuorum(state, learners)
         self._disputes = Disputes()
+        self._key_use = KeyUse(state, learners)
         self._transfer: LeadershipTransfer | None = None
 
         # The outcome, which `QuorumPeer` reads.
@@ -169,6 +172,7 @@ class Leader:
         elif phase is LeaderPhase.EPOCH_ACK:
             self.phase = LeaderPhase.ADOPTING
             self._propose_identity()
+            self._key_use.choose(founds=self._history_epoch == self.history_end == 0)
             state.begin_by(state.last_seen, self.epoch, state.lists)
             state.save_epochs(self.epoch, self.epoch)
         else:
@@ -212,6 +216,7 @@ class Leader:
                 return
         state.serve_by(state.committed, self.epoch)
         self.retires = not is_electable(state, state.sid)
+        self._key_use.review()
         state.out.append(Serving(ServerState.LEADING, self.epoch))
         self._next_check_ms = state.now_ms + state.settings.tick_ms
         for handler in synced:
@@ -354,6 +359,9 @@ class Leader:
         elif kind == Kind.REACH:
             if self._transfer is not None:
                 self._appoint(self._transfer.reached(handler.sid, zxid))
+        elif kind == Kind.KEY_HOLDERS:
+            handler.key_holders = read_holders(data)
+            self._key_use.review()
         elif kind == Kind.DIFFERS:
             self._tree_differs(handler, zxid, read_differs(data))
         else:
@@ -475,6 +483,7 @@ class Leader:
         handler.send_history(after, self._readable_end(), unlogged)
         unshared = identities.ADOPTED_ID if self._adopted_id else identities.NO_SHARED_ZXID
         handler.send_new_leader(self.epoch, broadcast.history(), unshared)
+        self._key_use.review()
         # Apache's leader sends these before NEWLEADER, but a learner of 3.8.0 fails if the COMMIT
         # of such a proposal precedes UPTODATE (ZOOKEEPER-4394). They belong to this epoch, so the
         # ACK of NEWLEADER does not cover them.
@@ -486,6 +495,7 @@ class Leader:
         handler.new_leader_acknowledged(self.broadcast.committed)
         if self.phase is LeaderPhase.BROADCAST:
             self._settle_identity()
+            self._key_use.review()
             self._admit(handler)
         elif zxid != start_of(self.epoch):
             handler.warn(f"NEWLEADER was acknowledged with {text(zxid)}: not counted")
@@ -687,6 +697,7 @@ class Leader:
     def _tick_broadcast(self) -> None:
         state, transfer, now_ms = self.state, self._transfer, self.state.now_ms
         self.broadcast.tick_heartbeats()
+        self._key_use.review()  # a reconfig may have changed the members
         if transfer is not None and now_ms > transfer.deadline_ms:
             self._transfer_timed_out(transfer)
         elif transfer is not None:

@@ -18,6 +18,7 @@ from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, Packet
+from zkd.base.session_key import SessionKey
 from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
@@ -32,6 +33,7 @@ from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.synchronize import Decision, decide
 from zkd.zab.outputs import RolledBack, SendHistory, SendPackets, SendSnapshot, Stranger, Warned
 from zkd.zab.progress import position
+from zkd.zab.sessions.keys import key_packet, read_stated
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of, text
 
@@ -92,6 +94,10 @@ class LearnerHandler:
         """Whether the learner's disk counts as old; None if nothing is known against it."""
         self.identity: EnsembleIdentity | None = None
         """The learner's ensemble identity; None unless both servers use ensemble IDs."""
+        self.session_key: SessionKey | None = None
+        """The session key that the learner has stated; None unless both servers know such keys."""
+        self.key_holders: Mapping[int, bool] = {}
+        """The content of the learner's last KEYHOLDERS."""
         self.last_zxid = 0
         """The end of the learner's log, from its ACKEPOCH."""
         self._committed = 0
@@ -172,6 +178,7 @@ class LearnerHandler:
         if self._state.identity is not None and stated:
             self.identity = read_identity(stated)
             self._committed = read_committed(stated)
+            self.session_key = None if self._state.session_key is None else read_stated(stated)
             self.rolled_back = self._state.progress is not None and read_rolled_back(stated)
             allowed = self._state.settings.early_commits
             self.takes_early_commits = allowed and asks_for_early_commits(stated)
@@ -257,6 +264,7 @@ class LearnerHandler:
             if self._committed and not history.has(self._committed):
                 shared = history.floor(self._committed) or shared
             self.send_identity(unshared if shared is None else shared)
+        self.send_session_key()
         self.send((Kind.NEW_LEADER, start_of(epoch), self._state.list_to_send().encode(), None))
         self.enter(HandlerPhase.SYNC)
 
@@ -264,6 +272,12 @@ class LearnerHandler:
         identity = self._state.identity
         assert identity is not None
         self.send((Kind.IDENTITY, shared, identity.text().encode(), None))
+
+    def send_session_key(self) -> None:
+        """Send this server's session key, if the learner can store it."""
+        key = self._state.session_key
+        if key is not None and self.session_key is not None:
+            self.send(key_packet(key))
 
     def all_sent(self) -> None:
         """Start the deadline for the learner's ACK, because its history or snapshot is sent."""

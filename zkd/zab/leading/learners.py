@@ -153,6 +153,12 @@ class Learners:
             if handler.identity is not None and handler.phase in FORWARDING:
                 handler.send_identity(NO_SHARED_ZXID)
 
+    def announce_session_key(self) -> None:
+        """Send the session key again to the learners that have it, because its use has changed."""
+        for handler in self.handlers.values():
+            if handler.phase in FORWARDING:
+                handler.send_session_key()
+
     # ---- side connections
 
     def received_on_side(self, conn: int, packets: Sequence[Packet], confirm: Confirm) -> bool:

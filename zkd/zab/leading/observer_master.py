@@ -25,13 +25,16 @@ from zkd.base.jute.quorum import (
     LearnerInfo,
     Packet,
     designate,
+    holders,
     name,
+    read_holders,
     read_request,
     read_revalidate,
     revalidated,
 )
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
+from zkd.zab.leading.key_holders import key_holders
 from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
 from zkd.zab.leading.learners import Learners
 from zkd.zab.learning.reports import SessionReports, Upstream
@@ -117,6 +120,8 @@ class ObserverMaster:
         self._announced_mark = state.freshness.latest
         self._announced_observers: list[int] = []
         """The observers that were last reported to the leader as served by this server."""
+        self._announced_holders: dict[int, bool] | None = None
+        """The content of the last KEYHOLDERS; None if the leader knows no session keys."""
 
     # ---- from the leader
 
@@ -192,6 +197,19 @@ class ObserverMaster:
         mark = self._announced_mark = self._state.freshness.latest
         age_ms = 0 if mark is None else self._state.now_ms - mark.at_ms
         self.learners.announce_commit(max(self._informed, self._reports.leader_committed), age_ms)
+
+    def pass_on_session_key(self) -> None:
+        """Send the observers the leader's session key, and report from now on which have it."""
+        self.learners.announce_session_key()
+        if self._announced_holders is None:
+            self._announced_holders = {}
+
+    def _announce_holders(self) -> None:
+        """Report to the leader which observers have stored the session key, if that has changed."""
+        found = key_holders(self._state, self.learners)
+        if self._announced_holders is not None and found != self._announced_holders:
+            self._announced_holders = found
+            self._upstream.send((Kind.KEY_HOLDERS, 0, holders(found), None))
 
     def leader_is_busy(self) -> None:
         """Warn the observers that heartbeats may pause while the leader handles a large write."""
@@ -294,6 +312,8 @@ class ObserverMaster:
             self._upstream.send(packet)
         elif kind == Kind.PING:
             self.learners.touch_sessions(handler, data)
+        elif kind == Kind.KEY_HOLDERS:
+            handler.key_holders = read_holders(data)
         elif kind == Kind.HAND_OVER:  # an operator's request at the observer
             self._upstream.send(packet)
         elif kind == Kind.ACK and counter_of(zxid):
@@ -333,12 +353,14 @@ class ObserverMaster:
     def _finish_sync(self, handler: LearnerHandler, after: int) -> None:
         handler.send_history(after, self._informed)
         handler.send_new_leader(self._epoch, self._state.history)
+        self._announce_holders()
 
     # ---- time
 
     def tick(self) -> None:
         now_ms = self._state.now_ms
         self.learners.drop_overdue()
+        self._announce_holders()
         if now_ms >= self._next_ping_ms:
             self._next_ping_ms = now_ms + self._state.settings.tick_ms // 2
             for handler in self.handlers.values():

@@ -49,6 +49,7 @@ from zkd.zab.learning.neighbors import NeighborFailures, Neighbors, has_observer
 from zkd.zab.learning.reports import SessionReports, Upstream
 from zkd.zab.outputs import Close, Connect, LeaderBelow, ReconfigCommitted, SendPackets, Serving
 from zkd.zab.reconfiguration import role_of
+from zkd.zab.sessions import keys
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import epoch_of, start_of, text
 
@@ -123,6 +124,7 @@ class Learner:
         self._history_end = 0
         """The last zxid before NEWLEADER. It must be durable before the ACK of NEWLEADER."""
         self._committed_at_new_leader = 0
+        self._got_session_key = False
         self._for_observers: list[Txn] = []
         """The proposals received before UPTODATE that this server's observers may still need."""
 
@@ -253,6 +255,7 @@ class Learner:
                 state.progress,
                 early_commits=state.settings.early_commits and not self.observer,
             )
+        identity = keys.with_key(identity, state.session_key, observer=self.observer)
         version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
         info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
@@ -330,6 +333,8 @@ class Learner:
     def _new_leader(self, zxid: int, data: bytes | None) -> None:
         if zxid != start_of(self.epoch):
             raise PeerFault(f"NEWLEADER with {text(zxid)} in epoch {self.epoch}")
+        if not self._got_session_key:
+            keys.stop_using(self.state)
         self._history_end = self.catch_up.received()
         self._committed_at_new_leader = self.committed
         self.catch_up.new_leader(self.epoch, self.committed, data)
@@ -359,6 +364,8 @@ class Learner:
             self.neighbors.serves(self.epoch)
         if self._accepts_observers():
             following.serve_observers(self._for_observers, relay=self.neighbors is not None)
+        if following.master is not None and self._got_session_key:
+            following.master.pass_on_session_key()
         self._for_observers = []
         following.acknowledge()
 
@@ -481,6 +488,11 @@ class Learner:
             self.catch_up.take_identity(zxid, data)
             if following is not None and following.master is not None:
                 following.master.learners.announce_identity()
+        elif kind == Kind.SESSION_KEY:
+            self._got_session_key = True
+            keys.take_key(self.state, packet)
+            if following is not None and following.master is not None:
+                following.master.pass_on_session_key()
         elif kind in (Kind.COMMIT_AND_ACTIVATE, Kind.INFORM_AND_ACTIVATE):
             self._commit_reconfiguration(packet)
         elif following is None:

@@ -25,6 +25,10 @@ _CONTAINER_OWNER: Final = -0x8000000000000000
 _SECRET: Final = 0xB3415C00
 _MULTIPLIER: Final = 0x5DEECE66D
 _MASK_48: Final = (1 << 48) - 1
+_KEYED: Final = 0x78
+"""The second byte of the ID of a session whose password is derived from a key. In other IDs that
+byte is the top of the clock, which had this value for 50 days in 2021, before Apache ZooKeeper 3.8,
+and has it again in 2056."""
 
 
 def clamp_timeout(requested_ms: int, min_ms: int, max_ms: int) -> int:
@@ -42,6 +46,17 @@ def next_session_id(session: int) -> int:
     """The session ID after `session`. 0 and the owner ID that marks containers are skipped."""
     following = wrap_long(session + 1)
     return following + 1 if following in (0, _CONTAINER_OWNER) else following
+
+
+def keyed_session_id(server_id: int, number: int) -> int:
+    """The ID of a server's session whose password is derived from a key: 8 bits of server ID, the
+    mark of such sessions, and the last 48 bits of `number`."""
+    return wrap_long(server_id << 56 | _KEYED << 48 | number & _MASK_48)
+
+
+def is_keyed(session: int) -> bool:
+    """Whether a session's ID says that its password is derived from the ensemble's key."""
+    return session >> 48 & 0xFF == _KEYED
 
 
 def password_of(session: int, key: bytes | None = None) -> bytes:

@@ -22,8 +22,9 @@ from zkd.server.admin.console.call import Call, all_members, chosen_members, mem
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.write_routes import refusal
+from zkd.storage.files import KEY_NAME
 from zkd.telemetry.status.connections import ORDERS, Connection, Paging
-from zkd.zab.sessions.tracker import password_of
+from zkd.zab.sessions.tracker import is_keyed, password_of
 
 PAGE_MAX: Final = 1000
 PATHS_MAX: Final = 1000
@@ -172,7 +173,7 @@ def _close_from_here(call: Call, session: int, connection: Connection) -> None:
     """Move a session to this server as its client could, and close it as the caller. The other
     member gets no order, because the election port only answers questions. Every member can
     compute the session's password. A local session cannot move."""
-    resumed = session, password_of(session, _session_key(call.config))
+    resumed = session, password_of(session, _session_key(call.config, session))
     sockets, timeout_ms = call.console.site.runtime_dir(), connection["timeout_ms"]
     try:
         moved = TrustedSession(sockets, timeout_ms, CLOSED_WITHIN_S, resumed=resumed)
@@ -195,9 +196,11 @@ def _close_from_here(call: Call, session: int, connection: Connection) -> None:
         raise ApiError("unavailable", text) from None
 
 
-def _session_key(config: Config) -> bytes | None:
-    """The key of a member's session passwords (zkd/server/peer/session_passwords.py)."""
+def _session_key(config: Config, session: int) -> bytes | None:
+    """The key of a session's password on a member (zkd/server/peer/session_passwords.py)."""
+    is_set = "session.key" in config.raw
+    path = config.session_key if is_set else config.data_dir / KEY_NAME
     try:
-        return config.session_key.read_bytes().strip() if "session.key" in config.raw else None
+        return path.read_bytes().strip() if is_set or is_keyed(session) else None
     except OSError as error:
-        raise ApiError("unavailable", f"session.key cannot be read: {error.strerror}.") from None
+        raise ApiError("unavailable", f"{path.name} cannot be read: {error.strerror}.") from None

@@ -119,7 +119,7 @@ class Lifecycle:
 
     def executors(self) -> dict[type, Callable[[Any], None]]:
         """Return the handler of each type of the Zab core's output about the disk and the role."""
-        disk, links = self.disk, self._network.links
+        disk, links, passwords = self.disk, self._network.links, self._sessions.passwords
         return {
             o.Append: disk.submit,
             o.SaveEpochs: disk.submit,
@@ -128,6 +128,8 @@ class Lifecycle:
             o.StageTxns: self._stage,
             o.InstallSnapshot: self._install,
             o.SaveIdentity: self.identity.save,
+            o.SaveSessionKey: lambda output: passwords.keep(output.key),
+            o.SessionKeyAwaited: lambda output: passwords.awaits(output.members),
             o.SaveProgress: self._progress.save,
             o.RolledBack: self._progress.report,
             o.Stranger: self.identity.stranger,
@@ -183,6 +185,7 @@ class Lifecycle:
             doubts=self.divergence.doubts,
             identity=self.identity.read(blank=blank),
             progress=self._progress.latest,
+            session_key=self._sessions.passwords.shared,
         )
         self.needs_snapshot = not (stored.trusted and stored.sound)
         if self._history is None:

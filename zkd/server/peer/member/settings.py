@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.session_key import SessionKey
 from zkd.base.system import textfiles
 from zkd.config.derived import (
     authenticates_members,
@@ -25,6 +26,7 @@ from zkd.server.peer.wire.remote import RemoteSettings
 from zkd.server.peer.wire.snapshots import STALL_S, SnapshotSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
+from zkd.storage.session_key import new_secret
 from zkd.telemetry import logs
 from zkd.tree.settings import TreeSettings
 from zkd.zab.electing.election import CUT_OFF_POLL
@@ -112,6 +114,7 @@ def stored_state(
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
     progress: DiskMarks | None = None,
+    session_key: SessionKey | None = None,
 ) -> StoredState:
     """Return the on-disk state from which a new Zab core starts. acceptedEpoch and currentEpoch are
     raised to the last zxid's epoch if lower, because imported data may lack them."""
@@ -130,6 +133,8 @@ def stored_state(
         identity,
         new_id(),
         progress,
+        session_key,
+        new_secret(),
     )
 
 
