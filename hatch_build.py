@@ -75,6 +75,7 @@ zkd/server/frontend/flow/intake.py
 zkd/server/frontend/flow/tenant_meter.py
 zkd/server/frontend/flow/tenants.py
 zkd/server/frontend/flow/throttle.py
+zkd/server/frontend/flow/watch_limits.py
 zkd/server/frontend/grant.py
 zkd/server/frontend/other_frontends.py
 zkd/server/frontend/process.py

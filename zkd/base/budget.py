@@ -95,6 +95,12 @@ values while large writes flow. It is returned to the system."""
 TLS_PEERS: Final = Bound(1, 4 * MIB)
 """The digests of the certificates that have passed the revocation lists of one TLS context. The
 context is replaced, so that each peer's next handshake is a full one."""
+CONNECTIONS: Final = Bound(4, 1 << 40)
+"""The clients' connections while they are idle, unless `maxCnxns` is set. From seven eighths on,
+the addresses with the most are refused. At the bound, their connections make room for others."""
+WATCHES: Final = Bound(4, 1 << 40)
+"""The clients' watches. From seven eighths on, the clients with the most get no further ones. At
+the bound, their connections are closed to make room for others."""
 CLIENT_REQUESTS: Final = Bound(32, 256 * MIB)
 """Requests from their first byte until their replies, beyond 16 KiB for each connection. Sockets
 are not read, and large requests take turns. A client that stalls in its turn is disconnected."""

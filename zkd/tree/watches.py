@@ -41,6 +41,13 @@ CROWD: Final = 8
 LOOKED_AT: Final = 5000
 """The number of paths per watch table (data, child) sampled to find the most watched paths."""
 
+WATCH_BYTES: Final = 200
+"""The memory of a data watch or a child watch beside its path. It is less on a crowded path."""
+LASTING_BYTES: Final = 280
+"""The further memory of a persistent or recursive watch, which always has a `_Watchers`."""
+SHRINK_ABOVE: Final = 64
+"""The watches of a connection above which its sets are rebuilt once three quarters are gone."""
+
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
 _RECURSIVE: Final = 4
@@ -55,7 +62,7 @@ class NoRoom(Exception):
 
 
 class AtLimit(NoRoom):
-    """The limit of watches per connection or per path keeps setWatches from restoring a watch."""
+    """A limit other than a tenant's keeps setWatches from restoring a watch."""
 
 
 class _Watchers(Generic[C]):
@@ -71,11 +78,15 @@ class _Watchers(Generic[C]):
 class _WatchedPaths:
     """The paths on which one connection has data watches and child watches."""
 
-    __slots__ = ("child", "data")
+    __slots__ = ("child", "data", "most", "size")
 
     def __init__(self) -> None:
         self.data: set[str] = set()
         self.child: set[str] = set()
+        self.size = 0
+        """The estimated memory of these watches, in bytes."""
+        self.most = 0
+        """The largest number of paths that the sets have had when one was removed."""
 
 
 class WatchManager(Generic[C]):
@@ -88,7 +99,11 @@ class WatchManager(Generic[C]):
         """The maximum number of connections with a data watch, or a child watch, on one path."""
         self.count = 0
         """The number of data and child watches; a persistent watch counts as one of each."""
+        self.size = 0
+        """The estimated memory of all watches, in bytes."""
         self.refused = 0
+        self.on_refused: Callable[[C, str, int], None] | None = None
+        """Called with the connection, and the key and the value of the limit, at each refusal."""
         self.counted: Callable[[C, str, int], None] | None = None
         """Called with (connection, path, 1 or -1) whenever a watch is added or removed."""
         self._data: dict[str, C | _Watchers[C]] = {}
@@ -110,17 +125,17 @@ class WatchManager(Generic[C]):
         if held is None:
             held = self._held[conn] = _WatchedPaths()
         if kind == DATA:
-            self._add(self._data, held.data, conn, path, _STANDARD)
+            self._add(self._data, held, conn, path, _STANDARD)
         elif kind == CHILD:
-            self._add(self._child, held.child, conn, path, _STANDARD)
+            self._add(self._child, held, conn, path, _STANDARD)
         elif kind == PERSISTENT:
-            self._add(self._data, held.data, conn, path, _PERSISTENT)
-            self._add(self._child, held.child, conn, path, _PERSISTENT)
+            self._add(self._data, held, conn, path, _PERSISTENT)
+            self._add(self._child, held, conn, path, _PERSISTENT)
         else:
-            self._add(self._data, held.data, conn, path, _RECURSIVE)
+            self._add(self._data, held, conn, path, _RECURSIVE)
 
     def _add(
-        self, table: dict[str, C | _Watchers[C]], held: set[str], conn: C, path: str, mode: int
+        self, table: dict[str, C | _Watchers[C]], held: _WatchedPaths, conn: C, path: str, mode: int
     ) -> None:
         entry = table.get(path)
         if entry is None and mode == _STANDARD:
@@ -132,21 +147,29 @@ class WatchManager(Generic[C]):
             if entry is not None:
                 watchers.modes[entry] = _STANDARD
             table[path] = watchers
-            self._add_mode(watchers, conn, mode)
+            self._add_mode(watchers, held, conn, mode)
         else:
             path = entry.path
-            self._add_mode(entry, conn, mode)
-        before = len(held)
-        held.add(path)
-        if len(held) != before:
+            self._add_mode(entry, held, conn, mode)
+        paths = held.data if table is self._data else held.child
+        before = len(paths)
+        paths.add(path)
+        if len(paths) != before:
             self.count += 1
+            self._charge(held, _watch_bytes(path))
             if self.counted is not None:
                 self.counted(conn, path, 1)
             if table is self._data:
                 self._data_count += 1
 
-    def _add_mode(self, watchers: _Watchers[C], conn: C, mode: int) -> None:
+    def _charge(self, held: _WatchedPaths, size: int) -> None:
+        held.size += size
+        self.size += size
+
+    def _add_mode(self, watchers: _Watchers[C], held: _WatchedPaths, conn: C, mode: int) -> None:
         before = watchers.modes.get(conn, 0)
+        if before <= _STANDARD < mode:
+            self._charge(held, LASTING_BYTES)
         watchers.modes[conn] = before | mode
         if len(watchers.modes) == CROWD:
             self._crowded.add(watchers.path)
@@ -171,10 +194,10 @@ class WatchManager(Generic[C]):
             if wanted and path not in own:
                 new += 1
                 if self.path_limit and _size(table.get(path)) >= self.path_limit:
-                    self._refuse()
+                    self.refuse(conn, "watch.limit.path", self.path_limit)
         held_now = len(held.data) + len(held.child) if held is not None else 0
         if self.connection_limit and new and held_now + new > self.connection_limit:
-            self._refuse()
+            self.refuse(conn, "watch.limit.connection", self.connection_limit)
 
     def missing(self, conn: C, path: str, kind: int) -> int:
         """Return how many watches (0, 1 or 2: data and child) a new watch of `kind` would add."""
@@ -188,8 +211,20 @@ class WatchManager(Generic[C]):
         held = self._held.get(conn)
         return [] if held is None else [*held.data, *held.child]
 
-    def _refuse(self) -> None:
+    def growth(self, conn: C, path: str, kind: int) -> int:
+        """Return the bytes that a new watch of `kind` would add to `size`."""
+        size = self.missing(conn, path, kind) * _watch_bytes(path)
+        if kind >= PERSISTENT and self._modes(self._data, conn, path) <= _STANDARD:
+            size += LASTING_BYTES
+        if kind == PERSISTENT and self._modes(self._child, conn, path) <= _STANDARD:
+            size += LASTING_BYTES
+        return size
+
+    def refuse(self, conn: C, key: str, limit: int) -> None:
+        """Count a watch that the limit `key` refuses, and raise ClientRefusal(QUOTA_EXCEEDED)."""
         self.refused += 1
+        if self.on_refused is not None:
+            self.on_refused(conn, key, limit)
         raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
     def check(self, conn: C, path: str, type_code: int) -> bool:
@@ -236,6 +271,8 @@ class WatchManager(Generic[C]):
         entry = table[path]
         if isinstance(entry, _Watchers):
             left = before & ~modes
+            if left <= _STANDARD < before:
+                self._charge(self._held[conn], -LASTING_BYTES)
             if left:
                 entry.modes[conn] = left
                 return
@@ -250,6 +287,7 @@ class WatchManager(Generic[C]):
         """Update the counts after a connection has stopped watching a path in one table."""
         held = self._held[conn]
         self.count -= 1
+        self._charge(held, -_watch_bytes(path))
         if self.counted is not None:
             self.counted(conn, path, -1)
         if table is self._data:
@@ -257,8 +295,13 @@ class WatchManager(Generic[C]):
             held.data.discard(path)
         else:
             held.child.discard(path)
-        if not held.data and not held.child:
+        left = len(held.data) + len(held.child)
+        if not left:
             del self._held[conn]
+        elif left > held.most:
+            held.most = left
+        elif held.most > SHRINK_ABOVE and left < held.most // 4:  # a set never shrinks by itself
+            held.data, held.child, held.most = set(held.data), set(held.child), left
 
     def remove_connection(self, conn: C) -> None:
         """Remove all watches of a connection that has ended."""
@@ -279,6 +322,7 @@ class WatchManager(Generic[C]):
                 del table[path]
         self.count -= len(held.data) + len(held.child)
         self._data_count -= len(held.data)
+        self.size -= held.size
 
     # ---- firing
 
@@ -448,6 +492,15 @@ class WatchManager(Generic[C]):
         held = self._held.get(conn)
         return 0 if held is None else len(held.data) + len(held.child)
 
+    def size_of(self, conn: C) -> int:
+        """Return the estimated memory of a connection's watches, in bytes."""
+        held = self._held.get(conn)
+        return 0 if held is None else held.size
+
+    def sizes(self) -> list[tuple[C, int]]:
+        """Return each connection that has watches, with their estimated memory in bytes."""
+        return [(conn, held.size) for conn, held in self._held.items()]
+
     def some_paths_of(self, conn: C, most: int) -> list[str]:
         """At most `most` of the paths that a connection watches, sorted."""
         held = self._held.get(conn)
@@ -458,6 +511,16 @@ class WatchManager(Generic[C]):
     def by_connection(self) -> dict[C, set[str]]:
         """Return the paths of each connection's data watches, for `wchc`."""
         return {conn: set(held.data) for conn, held in self._held.items() if held.data}
+
+
+def _watch_bytes(path: str) -> int:
+    """Return the memory of one watch. One wide character widens all of a Python string."""
+    return WATCH_BYTES + (len(path) if path.isascii() else 4 * len(path))
+
+
+def most_bytes(watches: int, path_bytes: int) -> int:
+    """Return the most memory that so many watches can take, whose paths total `path_bytes`."""
+    return 2 * (watches * (WATCH_BYTES + LASTING_BYTES) + 4 * path_bytes)
 
 
 def _size(entry: object) -> int:

@@ -157,6 +157,7 @@ class Stage:
             **{side + key: stores[key] for side in ("ssl.", "ssl.quorum.") for key in stores},
             "sslQuorum": True,
             "client.portUnification": True,  # the harness asks its four-letter words without TLS
+            "maxCnxns": 0,  # the crowd has more TLS connections than BUDGET allows by default
             "enforce.auth.enabled": True,
             "enforce.auth.schemes": "digest",
         }

@@ -110,7 +110,7 @@ def test_settings_that_commands_cannot_use_are_reported(server: Server, run_zkd:
 
 def test_a_reload_changes_only_the_reloadable_settings(server: Server) -> None:
     for count, (lines, most) in enumerate(
-        [("maxCnxns=77\nextendedTypesEnabled=true", 77), ("", 0)], 1
+        [("maxCnxns=77\nextendedTypesEnabled=true", 77), ("", None)], 1
     ):
         server.configure({})
         edit(server, lines)

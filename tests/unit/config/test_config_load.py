@@ -82,7 +82,7 @@ def test_the_defaults_of_the_reference(tmp_path: Path) -> None:
     config = loaded(tmp_path, "")
     assert config.tick_time == 3000
     assert config.max_client_cnxns == 60
-    assert config.max_cnxns == 0
+    assert config.max_cnxns is None
     assert config.global_outstanding_limit == 1000
     assert config.snap_count == 100_000
     assert config.jute_maxbuffer == 0xFFFFF
@@ -613,10 +613,10 @@ def test_relative_paths_in_a_folder_that_was_removed(
         ("ssl.keyStore.location=", "client_tls.key_store_location", None),
         ("snapCount=", "snap_count", 100_000),
         ("snapCount=5\nsnapCount=", "flush_count", None),
-        ("maxCnxns=", "max_cnxns", 0),
-        ("maxCnxns=many", "max_cnxns", 0),
+        ("maxCnxns=", "max_cnxns", None),
+        ("maxCnxns=many", "max_cnxns", None),
         ("maxCnxns=010", "max_cnxns", 8),
-        ("maxCnxns=3000000000", "max_cnxns", 0),
+        ("maxCnxns=3000000000", "max_cnxns", None),
         ("admin.serverPort=", "admin_server_port", 8080),
         ("maxBatchSize=0x10", "max_batch_size", 16),
     ],

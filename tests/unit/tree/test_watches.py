@@ -21,13 +21,16 @@ from zkd.tree.paths import ancestors
 from zkd.tree.watches import (
     CHILD,
     DATA,
+    LASTING_BYTES,
     NODE_CHILDREN_CHANGED,
     NODE_CREATED,
     NODE_DATA_CHANGED,
     NODE_DELETED,
     PERSISTENT,
     RECURSIVE,
+    WATCH_BYTES,
     WatchManager,
+    most_bytes,
 )
 
 STAT = raw_stat()
@@ -326,7 +329,9 @@ def test_random_histories_agree_with_the_obvious_model(seed: int) -> None:
         choice = pick.random()
         if choice < 0.5:
             kind = pick.choice([DATA, DATA, CHILD, PERSISTENT, RECURSIVE])
+            expected = manager.size + manager.growth(conn, path, kind)
             manager.add(conn, path, kind)
+            assert manager.size == expected
             model.add(conn, path, kind)
         elif choice < 0.85:
             make = pick.choice([created, deleted, changed]) if path != "/" else changed
@@ -340,6 +345,12 @@ def test_random_histories_agree_with_the_obvious_model(seed: int) -> None:
             manager.remove_connection(conn)
             model.all = {one for one in model.all if one[1] != conn}
         assert manager.count == model.count()
+        assert manager.size == sum(size for _, size in manager.sizes())
+        for one in "wxyz":
+            own = [watch for watch in model.all if watch[1] == one]
+            lasting = {watch[:3] for watch in own if watch[3] >= PERSISTENT}
+            size = sum(WATCH_BYTES + len(watch[2]) for watch in {watch[:3] for watch in own})
+            assert manager.size_of(one) == size + LASTING_BYTES * len(lasting)
         assert manager.summary()[2] == len({one[:3] for one in model.all if one[0] == "data"})
     for conn in "wxyz":
         manager.remove_connection(conn)
@@ -381,6 +392,38 @@ def test_bytes_per_watch(connections: int, shared: bool, most: int) -> None:
         tracemalloc.stop()
     assert manager.count == connections * 400
     assert used / manager.count < most
+
+
+@pytest.mark.parametrize("kind", [DATA, CHILD, PERSISTENT, RECURSIVE])
+@pytest.mark.parametrize("stem", ["/app/node-", "/" + "x" * 2000, "/\N{OWL}" + "x" * 500], ids=len)
+def test_the_estimate_of_the_memory_is_close(kind: int, stem: str) -> None:
+    conn = Connection()
+    tracemalloc.start()
+    try:
+        manager: WatchManager[Connection] = WatchManager()
+        for number in range(3000):
+            manager.add(conn, f"{stem}{number}", kind)
+        used = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert manager.size / 2.2 < used < manager.size * 1.1
+    assert manager.size <= most_bytes(3000, 3000 * (len(stem.encode()) + 4))
+
+
+def test_a_connection_keeps_no_memory_for_its_fired_watches() -> None:
+    manager: WatchManager[Connection] = WatchManager()
+    paths = [f"/{number}" for number in range(2000)]
+    tracemalloc.start()
+    try:
+        for conn in [Connection() for _ in range(20)]:
+            for path in ("/stays", *paths):
+                manager.add(conn, path, DATA)
+            for path in paths:
+                assert manager.triggered(changed(path))
+        used = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert (manager.count, used < 500_000) == (20, True)
 
 
 def own_paths(number: int) -> Iterable[str]:

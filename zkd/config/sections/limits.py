@@ -19,12 +19,13 @@ class LimitSettings:
         "Maximum number of connections from one IP address; 0 means no limit.",
         reloadable=True,
     )
-    max_cnxns: int = setting(
+    max_cnxns: int | None = setting(
         "maxCnxns",
         INT,
-        0,
+        None,
         "Maximum total number of connections; 0 means no limit. TLS connections are counted "
         "separately.",
+        default_text="what fits in a quarter of memory.budget",
         raised_to=0,
         reloadable=True,
         java=Java.INT,

@@ -272,11 +272,12 @@ class OwnSettings:
         default_text="a key in dataDir, created automatically: session.key, or ensemble.key with "
         "server lines",
     )
-    watch_limit_connection: int = own(
+    watch_limit_connection: int | None = own(
         "watch.limit.connection",
         kinds.INT,
-        0,
-        "Maximum number of watches per connection; 0 means no limit.",
+        None,
+        "Maximum number of watches per connection; 0 means no limit, not even by memory.budget.",
+        default_text="what fits in a quarter of memory.budget",
         minimum=0,
         reloadable=True,
     )

@@ -18,8 +18,8 @@ sends writes to the peer, and applies the transactions that the peer sends back.
     writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;
                          on a member also renewals.py (leases) and resumption.py (elections)
     logins/              auth packets and SASL; the renewal and the end of each login
-    flow/                limits: admission, rates, tenants, throttles; intake.py and unread.py
-                         bound the memory of requests and of replies
+    flow/                limits: admission, rates, tenants, throttles, watches; intake.py and
+                         unread.py bound the memory of requests and of replies
     reporting/           metrics, audit, traces, and the replies to queries
 
 A read:  ClientProtocol.data_received -> Pipeline.receive -> the cache, or Reads.run

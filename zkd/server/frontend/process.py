@@ -51,7 +51,6 @@ from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs
-from zkd.telemetry.metrics.descriptors import Reserve
 from zkd.telemetry.status.environment import look_up_names
 
 monotonic: Final = time.monotonic
@@ -149,7 +148,7 @@ class FrontEndProcess:
     def _build_limits(self) -> None:
         """Build the limits on connections, memory and tenants, and links to other front-ends."""
         config, log = self.config, self.log
-        self.admission = Admission(config, self.loop, self.clients, Reserve(log))
+        self.admission = Admission(config, self.loop, self.clients, log)
         self.memory = MemoryGuard(config, log, self.replica, self.admission, ControlGroup().memory)
         self.intake = Intake(
             budget.CLIENT_REQUESTS.of(config.memory_budget) // config.frontends,
@@ -258,8 +257,7 @@ class FrontEndProcess:
         self.to_peer.configure(config)
         self.tenants.configure()
         self.reporters.configure()
-        self.replica.watches.connection_limit = config.watch_limit_connection
-        self.replica.watches.path_limit = config.watch_limit_path
+        self.reads.watch_limits.configure(config)
 
     def _on_listeners(self) -> None:
         self.tls = self.tls or self._new_tls_port()
@@ -275,7 +273,7 @@ class FrontEndProcess:
         self.resumption.remove(client)
         self.handshakes.remove(client)
         if client.admitted:
-            self.admission.disconnect(client.address[0], secure=client.secure)
+            self.admission.disconnect(client.address[0], client.transport, secure=client.secure)
         if client.watching:
             self.replica.watches.remove_connection(client)
         self.tenants.remove(client)

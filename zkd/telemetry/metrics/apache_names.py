@@ -66,7 +66,7 @@ watch_bytes f | bytes of watch events sent
 stale_requests_dropped f | requests dropped because their client had disconnected
 throttled_ops f | requests refused after waiting for throttled_op_wait_time
 insecure_admin_count a | admin requests over plain HTTP while HTTPS is enabled
-connection_rejected f | connections refused by maxClientCnxns, maxCnxns or the limit on open files
+connection_rejected f | connections refused by maxClientCnxns, maxCnxns, memory.budget or open files
 sessionless_connections_expired f | connections closed because the client opened no session in time
 dead_watchers_queued - | unused: watches of closed connections are removed immediately
 stale_requests f | requests that had waited too long, or whose client had disconnected

@@ -420,7 +420,10 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
 
 def _of_load(seen: Symptoms) -> Iterator[Problem]:
     if count := seen.metrics.get("connection_rejected"):
-        text = f"{count:.0f} connections refused by maxClientCnxns or maxCnxns since startup."
+        text = (
+            f"{count:.0f} connections refused by maxClientCnxns, maxCnxns or memory.budget since "
+            "startup."
+        )
         action = "Find the client, or raise the limit."
         yield Problem(WARNING, "connections_refused", text, action, "clients-refused")
     if count := seen.metrics.get("throttled_ops"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from one_process import InOneProcess
+from one_process import InOneProcess, Transport
 
 from tests.harness import wire
 from zkd.server.frontend.connections import states
@@ -37,9 +37,9 @@ def test_the_others_hear_only_of_changes(front: InOneProcess) -> None:
 
 def test_clients_by_the_port_for_tls_count_apart(begin: Begin) -> None:
     admission = begin(maxClientCnxns="1").frontend.admission
-    assert admission.connect("10.0.0.1", 10) == ""
-    assert admission.connect("10.0.0.1", 11, secure=True) == ""
-    assert "Too many connections" in admission.connect("10.0.0.1", 12)
+    assert admission.connect("10.0.0.1", Transport("10.0.0.1")) == ""
+    assert admission.connect("10.0.0.1", Transport("10.0.0.1"), secure=True) == ""
+    assert "Too many connections" in admission.connect("10.0.0.1", Transport("10.0.0.1"))
     assert admission.own_counts() == {"10.0.0.1": 1, SECURE + "10.0.0.1": 1}
 
 

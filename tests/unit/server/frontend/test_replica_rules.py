@@ -130,13 +130,12 @@ def test_only_the_watchers_of_a_damaged_znode_are_closed(front, monkeypatch) -> 
 
 
 def test_a_new_replica_begins_with_the_tree_file_and_the_log(begin) -> None:
-    front = begin(**{"watch.limit.connection": "3", "watch.limit.path": "4"})
+    front = begin()
     client = front.client()
     unannounced(front, client, create("/file"), flush=True)
     unannounced(front, client, create("/log"), create("/later"))
     replica = another(front)
     assert (replica.pinned_bytes, replica.view) == (0, None)
-    assert (replica.watches.connection_limit, replica.watches.path_limit) == (3, 4)
     replica.take_configured(bus.ConfiguredMessage(b"first", 5, 0))
     replica.add_watch(client.connection, "/log", 1)
     replica.catch_up(2)

@@ -18,6 +18,7 @@ from tests.harness.certificates import Authority
 from zkd.base.bus.messages import TouchMessage
 from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
 from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED
+from zkd.server.frontend.flow.limits import PLAIN_BYTES, TLS_BYTES
 
 pytestmark = pytest.mark.system
 
@@ -246,3 +247,28 @@ def test_tickets_end_with_their_keys(port: Port, files: str) -> None:
     again = Visit(port, earlier)
     assert again.identities()
     assert not again.side.session_reused
+
+
+def test_a_handshake_counts_as_a_tls_connection_and_can_be_displaced(port: Port) -> None:
+    room = port.front.frontend.admission.room
+    room.bound = 16 * TLS_BYTES
+    visits = [Visit(port) for _ in range(20)]
+    assert [visit.socket.closing for visit in visits] == [False] * 14 + [True] * 6
+    others = [port.front.connect(f"192.0.2.{n}") for n in range(2, 15)]
+    assert not any(other.transport.closing for other in others)
+    assert [visit.socket.closing for visit in visits[:14]] == [False] * 13 + [True]
+    for visit in visits:
+        visit.protocol.connection_lost(None)
+    port.front.iterate()
+    assert room.size == len(others) * PLAIN_BYTES
+
+
+def test_a_plain_client_of_a_unified_port_counts_as_one(port: Port) -> None:
+    room, protocol, socket = port.front.frontend.admission.room, port.tls.either(), Transport("::2")
+    socket.set_protocol(protocol)
+    protocol.connection_made(socket)
+    assert room.size == TLS_BYTES
+    protocol.data_received(b"\0")
+    assert room.size == PLAIN_BYTES
+    socket.protocol.connection_lost(None)
+    assert room.size == 0

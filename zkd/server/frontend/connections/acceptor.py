@@ -88,8 +88,8 @@ class ClientAcceptor:
         if client.trusted:
             self._admission.counter.add("")  # the address of a Unix socket
         elif not client.admitted:
-            descriptor = client.transport.get_extra_info("socket").fileno()
-            if reason := self._admission.connect(client.address[0], descriptor):
+            reason = self._admission.connect(client.address[0], client.transport)
+            if reason:
                 self._context.metrics.rejected.value += 1
                 self._context.log.warning("client.refused", reason=reason, client=client.host_port)
                 return False
@@ -99,7 +99,7 @@ class ClientAcceptor:
     def act_for(self, client: ClientConnection, user: bytes) -> None:
         """Give an admin connection only the rights of `user`: JSON [host, port, identities]."""
         host, port, identities = json.loads(user)
-        self._admission.disconnect(client.address[0])
+        self._admission.disconnect(client.address[0], client.transport)
         self._admission.counter.add(host)
         client.address = (host, port)
         client.identities = tuple([(identity[0], identity[1]) for identity in identities])

@@ -39,6 +39,7 @@ from zkd.server.frontend.connections.listener import BackgroundTasks
 from zkd.server.frontend.connections.socket_buffers import limit_reads
 from zkd.server.frontend.connections.tls_queue import CrowdEvidence, HandshakeQueue
 from zkd.server.frontend.flow.admission import Admission
+from zkd.server.frontend.flow.limits import PLAIN_BYTES
 from zkd.server.frontend.flow.rate_limits import bucket_key
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
@@ -174,8 +175,7 @@ class TlsPort:
         if secure and not self._grant.serving and config.early_drop_secure_connection_handshakes:
             self._metrics.not_serving.value += 1
             return "the server is not serving"
-        descriptor = transport.get_extra_info("socket").fileno()
-        reason = self.admission.connect(address, descriptor, secure=secure)
+        reason = self.admission.connect(address, transport, secure=secure, tls=True)
         if reason:
             self._metrics.rejected.value += 1
         return reason
@@ -314,7 +314,7 @@ class TlsTransport(asyncio.Protocol):
         host, number = (transport.get_extra_info("peername") or ("", 0))[:2]
         self.address = (host, number)
         self.network = bucket_key(host, ())
-        reason = port.admit(self.address[0], transport, secure=self._secure)
+        reason = port.admit(self.address[0], self, secure=self._secure)
         if reason:
             port.log.warning("client.refused", reason=reason, client=self.host_port)
             transport.abort()
@@ -343,6 +343,9 @@ class TlsTransport(asyncio.Protocol):
 
     def _continue_plain(self, data: bytes = b"") -> None:
         """Continue without TLS, because the client has sent plain text, or nothing in time."""
+        room = self._port.admission.room
+        room.remove(self.address[0], self)
+        room.add(self.address[0], self.transport, PLAIN_BYTES)
         self._connect(self.transport)
         if data:
             self.transport.get_protocol().data_received(data)
@@ -535,7 +538,7 @@ class TlsTransport(asyncio.Protocol):
             self._end_handshake()
             self._port.log.debug("client.left_handshake", client=self.host_port)
         if self._admitted:
-            self._port.admission.disconnect(self.address[0], secure=self._secure)
+            self._port.admission.disconnect(self.address[0], self, secure=self._secure)
 
     # -- as the connection's transport ----------------------------------------------------------
 

@@ -6,14 +6,22 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
+from zkd.base import budget
 from zkd.base.system.cgroup import Memory
 from zkd.base.system.heap import return_free_memory
 from zkd.config import Config
 from zkd.config.memory import ENOUGH, FULL, LOW
-from zkd.server.frontend.connections.client import Clients
-from zkd.server.frontend.flow.limits import ConnectionCounter, ConnectionThrottle, SessionKind
+from zkd.server.frontend.connections.client import Clients, format_address
+from zkd.server.frontend.flow.limits import (
+    PLAIN_BYTES,
+    TLS_BYTES,
+    ConnectionCounter,
+    ConnectionRoom,
+    ConnectionThrottle,
+    SessionKind,
+)
 from zkd.server.frontend.flow.rate_limits import RateLimits
 from zkd.server.frontend.reading.replica import Replica
 from zkd.telemetry.logs import Log
@@ -25,6 +33,7 @@ EMPTY_EVERY_S: Final = 10.0
 """The minimum time between two clearings of the replica's cache when memory is short."""
 SECURE: Final = "tls "
 """The prefix that marks secure-port addresses in the connection counts that front-ends exchange."""
+NO_ROOM: Final = "Too many connections for memory.budget, and this address has the most"
 
 
 def _now_ms() -> int:
@@ -35,14 +44,16 @@ class Admission:
     """Decides whether a front-end accepts a new connection, and a ConnectRequest."""
 
     def __init__(
-        self, config: Config, loop: asyncio.AbstractEventLoop, clients: Clients, reserve: Reserve
+        self, config: Config, loop: asyncio.AbstractEventLoop, clients: Clients, log: Log
     ) -> None:
         self.counter = ConnectionCounter(config)
         self.secure_counter = ConnectionCounter(config)
         """Counts the connections to the secure port separately, as Apache ZooKeeper does."""
         self.throttle = ConnectionThrottle(config, _now_ms(), random.random, share=config.frontends)
         self.rates = RateLimits(config, self.counter, loop, clients)
-        self._reserve = reserve
+        self.room = ConnectionRoom()
+        self._log = log
+        self._reserve = Reserve(log)
         self._others: dict[str, Mapping[str, int]] = {}
         """The connections per address of each other front-end, by its name."""
         self._announced: dict[str, int] = {}
@@ -54,19 +65,42 @@ class Admission:
         self.counter.configure(config)
         self.secure_counter.configure(config)
         self.rates.configure(config)
+        share = budget.CONNECTIONS.of(config.memory_budget) // config.frontends
+        self.room.bound = share if config.max_cnxns is None else 0
         self.throttle.configure(config, share=config.frontends)
 
-    def connect(self, address: str, descriptor: int, *, secure: bool = False) -> str:
-        """Count a new connection and return "", or return the reason for refusing it."""
+    def connect(
+        self, address: str, transport: Any, *, secure: bool = False, tls: bool = False
+    ) -> str:
+        """Count a new connection and return "", or return the reason for refusing it. `secure`: it
+        came to the secure port. `tls`: it may use TLS."""
+        counter = self.secure_counter if secure else self.counter
+        descriptor = transport.get_extra_info("socket").fileno()
         return (
             self._reserve.refusal(descriptor)
             or self.rates.refusal(address)
-            or (self.secure_counter if secure else self.counter).admit(address)
+            or counter.refusal(address)  # before another connection is closed for this one
+            or self._take_room(address, transport, TLS_BYTES if tls else PLAIN_BYTES)
+            or counter.admit(address)
         )
 
-    def disconnect(self, address: str, *, secure: bool = False) -> None:
+    def _take_room(self, address: str, transport: Any, size: int) -> str:
+        """Count a new connection's memory and return "", or return the reason for refusing it."""
+        displaced = self.room.make_room(address, size, _now_ms())
+        if displaced is None:
+            return NO_ROOM
+        for other in displaced:
+            peer = other.get_extra_info("peername") or ("", 0)
+            client = format_address((peer[0], peer[1]))
+            self._log.warning("client.refused", reason=NO_ROOM, client=client)
+            other.abort()
+        self.room.add(address, transport, size)
+        return ""
+
+    def disconnect(self, address: str, transport: Any, *, secure: bool = False) -> None:
         """Stop counting a connection that `connect` has accepted."""
         (self.secure_counter if secure else self.counter).remove(address)
+        self.room.remove(address, transport)
 
     def admits_session(self, session: int) -> bool:
         """Return whether the connection throttle admits a ConnectRequest; `session` is 0 if new."""

@@ -1,16 +1,24 @@
 """Client limits and throttles, without a clock, sockets or randomness of their own.
 
-Each class has the meaning and the keys of its counterpart in Apache ZooKeeper. Times are integer
+A class with a counterpart in Apache ZooKeeper has its meaning and its keys. Times are integer
 milliseconds of a monotonic clock. Each front-end has its own objects, and a share of the server's
 limits. A limit that is switched off costs one comparison."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Any, Final
 
 from zkd.config.sections.limits import LimitSettings
+
+PLAIN_BYTES: Final = 8 << 10
+"""The memory of an idle connection: 5 kB in the server's processes, and its socket."""
+TLS_BYTES: Final = 48 << 10
+"""The memory of an idle connection with OpenSSL's state and buffers."""
+RANK_EVERY_MS: Final = 250
+"""The age at which a ranking of the clients is made again, because each refusal cannot."""
 
 
 class SessionKind(IntEnum):
@@ -241,7 +249,7 @@ class ConnectionCounter:
 
     def configure(self, settings: LimitSettings) -> None:
         self.max_per_address = settings.max_client_cnxns
-        self.max_total = settings.max_cnxns
+        self.max_total = settings.max_cnxns or 0
 
     def set_others(self, counts: Mapping[str, int], total: int | None = None) -> None:
         """Store the other front-ends' connection counts by address. `total` overrides their sum."""
@@ -284,3 +292,68 @@ class ConnectionCounter:
     def own(self) -> Mapping[str, int]:
         """Return this front-end's connections per address. The result is not a copy."""
         return self._own
+
+
+def without_reserve(bound: int) -> int:
+    """Return the part of a bound that any client may take. The rest is for those that hold little,
+    so that nobody is disconnected for them as a rule."""
+    return bound - bound // 8
+
+
+def is_among_largest(size: int, largest: int) -> bool:
+    """Return whether a client counts as one that holds the most. Those within an eighth do, so
+    that they do not displace each other in turn."""
+    return size >= largest - largest // 8
+
+
+class ConnectionRoom:
+    """Bounds the memory of connections (0: no bound), at the cost of the addresses with the most.
+
+    A connection is any hashable object."""
+
+    def __init__(self) -> None:
+        self.bound = 0
+        self.size = 0
+        self._connections: dict[str, dict[Hashable, int]] = {}
+        """The bytes of each address's connections, the oldest first."""
+        self._sizes: dict[str, int] = {}
+        self._largest = ""
+        self._rank_at_ms = 0
+
+    def add(self, address: str, connection: Hashable, size: int) -> None:
+        self._connections.setdefault(address, {})[connection] = size
+        self._sizes[address] = self._sizes.get(address, 0) + size
+        self.size += size
+
+    def remove(self, address: str, connection: Hashable) -> None:
+        """Stop counting a connection, if it is counted."""
+        own = self._connections.get(address)
+        if own is not None and connection in own:
+            size = own.pop(connection)
+            self.size -= size
+            self._sizes[address] -= size
+            if not own:
+                del self._connections[address], self._sizes[address]
+
+    def make_room(self, address: str, size: int, now_ms: int) -> list[Any] | None:
+        """Return None if a new connection is refused. Otherwise return the connections that must be
+        closed for it, which are no longer counted. They are the newest of the largest address."""
+        displaced: list[Any] = []
+        if not self.bound or not self._sizes or self.size + size <= without_reserve(self.bound):
+            return displaced
+        own = self._sizes.get(address, 0) + size
+        if now_ms >= self._rank_at_ms or self._largest not in self._sizes:
+            self._rank(now_ms)
+        if is_among_largest(own, self._sizes[self._largest]):
+            return None
+        while self._sizes and self.size + size > self.bound:
+            if self._largest not in self._sizes:
+                self._rank(now_ms)
+            newest = next(reversed(self._connections[self._largest]))
+            self.remove(self._largest, newest)
+            displaced.append(newest)
+        return displaced
+
+    def _rank(self, now_ms: int) -> None:
+        self._largest = max(self._sizes, key=self._sizes.__getitem__)
+        self._rank_at_ms = now_ms + RANK_EVERY_MS

@@ -23,6 +23,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.replies import data_reply, string, strings
 from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.flow.watch_limits import WatchLimits
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.reading.cache import Node
@@ -99,6 +100,7 @@ class Reads:
         self._grant = grant
         self._replica = replica
         self._tenants = tenants
+        self.watch_limits = WatchLimits(replica.watches, log)
         self._authenticator = authenticator
         self._long_reads = long_reads
         self._streams = Streams(replica, long_reads)
@@ -172,9 +174,11 @@ class Reads:
             self._audit.read(client, op, path, Err.NO_AUTH)
 
     def _set_watch(self, client: ClientConnection, path: str, kind: int) -> None:
-        """Set a watch. Raise ClientRefusal if a tenant, connection or path has too many watches."""
+        """Set a watch. Raise ClientRefusal if one of the limits on watches refuses it."""
         if self._tenants.on:
             self._tenants.check_watch(client, path, kind)
+        if self._replica.watches.size >= self.watch_limits.free_below:
+            self.watch_limits.check(client, path, kind)
         self._replica.add_watch(client, path, kind)
 
     def _readable(self, client: ClientConnection, path: str, perm: int = Perm.READ) -> Node:
@@ -475,8 +479,11 @@ class Reads:
         relative_zxid = reader.long()
         paths, whole = _before_a_null([reader.vector(Reader.string) for _ in range(lists)])
         paths += [[] for _ in range(5 - lists)]
+        most = watches.most_bytes(sum([len(one) for one in paths]), len(frame))
+        is_tight = self._replica.watches.size + most >= self.watch_limits.free_below
         try:
-            self._reporters.metrics.missed_events(self._send_missed(client, relative_zxid, paths))
+            missed = self._send_missed(client, relative_zxid, paths, is_tight)
+            self._reporters.metrics.missed_events(missed)
         except watches.AtLimit:  # clients ignore an error here, and would wait for ever
             client.refuse("watch.limit")
             return
@@ -488,10 +495,11 @@ class Reads:
         client.reply(xid, 0)
 
     def _send_missed(
-        self, client: ClientConnection, relative_zxid: int, paths: list[list[str]]
+        self, client: ClientConnection, relative_zxid: int, paths: list[list[str]], is_tight: bool
     ) -> int:
         """Restore a reconnected client's watches, and queue the events that it has missed since
-        `relative_zxid`. Return the number of events. `paths` holds a setWatches2's five lists."""
+        `relative_zxid`. Return the number of events. `paths` holds a setWatches2's five lists.
+        `is_tight`: the watches may exceed the bound on their memory."""
         replica = self._replica
 
         def lookup(path: str) -> bytes | None:
@@ -499,10 +507,14 @@ class Reads:
             return None if node is None else node.stat
 
         def fits(path: str, kind: int) -> bool:
-            return self._tenants.may_restore(client, path, kind)
+            if self._tenants.on and not self._tenants.may_restore(client, path, kind):
+                return False
+            if is_tight:
+                self.watch_limits.check_restored(client, path, kind)
+            return True
 
         missed = 0
-        limit = fits if self._tenants.on else None
+        limit = fits if self._tenants.on or is_tight else None
         client.watching = True  # even if a limit refuses some of the watches
         data, exist, child, persistent, recursive = paths
         for kind, path in replica.watches.set_watches(

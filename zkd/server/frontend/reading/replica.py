@@ -59,9 +59,7 @@ class Replica:
         self.auth = auth
         self.settings = tree_settings(config)
         self.skip_acl = self.settings.skip_acl
-        self.watches: WatchManager[ClientConnection] = WatchManager(
-            connection_limit=config.watch_limit_connection, path_limit=config.watch_limit_path
-        )
+        self.watches: WatchManager[ClientConnection] = WatchManager()
         self.cache_bytes = cache_share(config.cache_bytes, config.frontends)
         self.started = False
         self.view: TreeView = None  # type: ignore[assignment]
