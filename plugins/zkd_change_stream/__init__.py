@@ -212,7 +212,7 @@ class Changes(Page):
         if seen is not None and not 0 <= seen <= MAX_ZXID:
             raise ValueError(f"{last!r} is not a zxid such as 0x10000002a")
         after = self._stream.place(seen)
-        with_data = request.query.get("data", "true") != "false"
+        with_data = _boolean("data", request.query.get("data", "true"))
         reader = Reader(self._stream, top, after, request.may_read, with_data=with_data)
         return PageAnswer(reader.run(), content_type="text/event-stream")
 
@@ -316,7 +316,14 @@ class Reader:
         return shown
 
 
+def _boolean(name: str, text: str) -> bool:
+    word = text.strip().lower()
+    if word not in ("true", "false"):
+        raise ValueError(f"{name} must be true or false, not {text[:80]!r}")
+    return word == "true"
+
+
 @hookimpl
 def zkd_commit_observers(config: Config) -> list[CommitObserver]:
     on = settings(config, "observer.change_stream").get("enabled", "false")
-    return [ChangeStream(config)] if on.strip().lower() == "true" else []
+    return [ChangeStream(config)] if _boolean("plugin.observer.change_stream.enabled", on) else []

@@ -95,7 +95,10 @@ class _Type(click.ParamType):  # type: ignore[type-arg]
         raise NotImplementedError
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        converted = self.read(str(value))
+        try:
+            converted = self.read(str(value))
+        except kinds.AmbiguousUnit as error:
+            self.fail(printable(str(error)), param, ctx)
         if converted is None:
             self.fail(f"'{printable(str(value))}' is not {self.expected}", param, ctx)
         return converted
@@ -118,6 +121,8 @@ class Duration(_Type):
         except ValueError:
             try:
                 seconds = kinds.duration("s").read(text.strip()).value / 1000
+            except kinds.AmbiguousUnit:
+                raise
             except (ValueError, OverflowError):
                 return None
         seconds = min(seconds, self._LONGEST * self._bare_s)

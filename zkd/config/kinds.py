@@ -38,6 +38,10 @@ _JAVA_BASES: Mapping[str, int] = {"": 10, "0": 8, "0x": 16, "#": 16}
 Network = IPv4Network | IPv6Network
 
 
+class AmbiguousUnit(ValueError):
+    """A unit that other programs read differently. The text says what to write."""
+
+
 @dataclass(frozen=True, slots=True)
 class ParsedValue:
     """A value, and a remark if the text is doubtful."""
@@ -123,6 +127,9 @@ def _number(text: str, units: Mapping[str, int], bare: int, what: str) -> Parsed
         raise ValueError(f"'{text}' is not {what}")
     digits, suffix = match.groups()
     scale = bare
+    if units is _TIMES and suffix == "M":
+        mend = f"write {digits}m for minutes, or a number of days such as 90d"
+        raise AmbiguousUnit(f"'{text}' could mean minutes or months: {mend}")
     if suffix:
         unit = suffix.lower()
         if units is _SIZES and len(unit) > 1:
@@ -175,6 +182,15 @@ def _address(text: str) -> ParsedValue:
 def split_words(text: str) -> tuple[str, ...]:
     """Return the items of a list with commas, without blanks and empty items."""
     return tuple(word.strip() for word in text.split(",") if word.strip())
+
+
+def _names(text: str) -> ParsedValue:
+    """A misread name would silently match nothing."""
+    names = split_words(text)
+    for name in names:
+        if re.search(r"[\s;#'\"]", name):
+            raise ValueError(f"'{name}' is not one name: separate names by commas, without quotes")
+    return ParsedValue(names)
 
 
 def _server_numbers(text: str) -> ParsedValue:
@@ -230,6 +246,7 @@ ADDRESS = ValueKind("address", _address, str)
 SECRET = ValueKind("secret text", ParsedValue, lambda value: "***" if value else "")
 BOOL = ValueKind("true/false", _strict_bool, _show_bool)
 FLAG = ValueKind("true/false", _loose_bool, _show_bool)
+"""Only for Apache ZooKeeper's keys, in which Java reads any other word as false."""
 UNLESS_FALSE = ValueKind("true/false", _unless_false, _show_bool)
 YES_NO = ValueKind("yes/no", _yes_no("yes"), _show_yes_no)
 YES_UNLESS_NO = ValueKind("yes/no", _yes_no("no"), _show_yes_no)
@@ -238,6 +255,7 @@ REAL = ValueKind("real number", _real, str)
 PATH = ValueKind("path", _path, str)
 OPTIONAL_PATH = ValueKind("path", lambda text: _path(text) if text else ParsedValue(None), str)
 WORDS = ValueKind("list", lambda text: ParsedValue(split_words(text)), _show_words)
+NAMES = ValueKind("list", _names, _show_words)
 SERVER_NUMBERS = ValueKind("server IDs", _server_numbers, _show_words)
 NETWORKS = ValueKind("networks", _networks, _show_words)
 
@@ -310,7 +328,9 @@ def retention(default: Retention) -> ValueKind:
             if match is None or not match[2] or word.startswith("-"):
                 raise ValueError(f"'{word}' is not a number with a unit: {mend}")
             if match[2] == "M":
-                raise ValueError(f"'{word}' could mean minutes or megabytes: use m or MB")
+                raise ValueError(
+                    f"'{word}' could mean minutes, months or megabytes: use m, d or MB"
+                )
             name, kind = ("time_ms", MS) if match[2].lower() in _TIMES else ("size", BYTES)
             if name in values:
                 raise ValueError(f"'{text}' contains two durations or two sizes: {mend}")

@@ -86,6 +86,7 @@ def test_who_may_not_read_is_not_told() -> None:
         wrong = ask(port, "/changes", authorization="nonsense")
         assert wrong.status == 401
         assert ask(port, "/changes?path=x").status == 400
+        assert ask(port, "/changes?data=no").status == 400
 
 
 def test_a_slow_reader_is_closed_and_holds_up_nobody() -> None:

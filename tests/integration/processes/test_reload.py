@@ -120,6 +120,10 @@ def test_what_needs_a_restart_is_told_and_a_fault_changes_nothing(served: Served
     assert "tickTime" in served.reload("reload.needs_restart")
     served.write(tickTime="soon", maxClientCnxns="1")
     assert "tickTime" in served.reload("reload.refused")
+    for key, text in {"snapshot.keep.manual": "3M", "console.write": "no"}.items():
+        served.write(**{key: text}, maxClientCnxns="1")
+        line = served.reload("reload.refused")
+        assert (codes_in(line), key in line) == (["invalid_value"], True)
     served.path.unlink()
     assert codes_in(served.reload("reload.refused")) == ["not_found"]
     clients = [wire.Client(served.port) for _ in range(2)]

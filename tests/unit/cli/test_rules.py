@@ -298,7 +298,7 @@ def test_durations_times_and_zxids_have_the_shared_types() -> None:
 
 @pytest.mark.parametrize(
     ("text", "seconds"),
-    [("5", 5), ("0.0005", 0.0005), ("5s", 5), ("500ms", 0.5), ("2M", 120), ("inf", 2e6)],
+    [("5", 5), ("0.0005", 0.0005), ("5s", 5), ("500ms", 0.5), ("2m", 120), ("inf", 2e6)],
 )
 def test_a_duration(text, seconds) -> None:
     assert options.DURATION(text) == seconds

@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from zkd.config.key import Java, KeyAction, group, own, setting
-from zkd.config.kinds import ADDRESS, BOOL, FLAG, INT, MS, TEXT, UNLESS_FALSE, WORDS, choice
+from zkd.config.kinds import ADDRESS, BOOL, FLAG, INT, MS, NAMES, TEXT, UNLESS_FALSE, WORDS, choice
 from zkd.config.roles import MEMBERS, RoleMember
 from zkd.config.sections.security import StoreSettings
 
@@ -107,7 +107,7 @@ class AdminSettings:
     )
     admin_reading_auth: bool = own(
         "admin.reading.auth",
-        FLAG,
+        BOOL,
         False,
         "Require authentication for all commands, the console and the change stream. Commands also "
         "require READ permission on /, or a role. An ip or digest identity is accepted only if the "
@@ -116,7 +116,7 @@ class AdminSettings:
     )
     admin_hosts: tuple[str, ...] = own(
         "admin.hosts",
-        WORDS,
+        NAMES,
         (),
         "Additional host names by which browsers and scripts may reach the admin server; * is a "
         "wildcard. IP addresses, this machine's names and the names in this file are always "
@@ -125,7 +125,7 @@ class AdminSettings:
     )
     admin_weak_schemes: tuple[str, ...] | None = own(
         "admin.weak.schemes",
-        WORDS,
+        NAMES,
         None,
         "Schemes of the Authorization header that do not prove an identity. Their users get access "
         "only through an ACL entry that lists them, not through world:anyone.",
@@ -158,7 +158,7 @@ class AdminSettings:
     )
     roles_required: bool = own(
         "roles.required",
-        FLAG,
+        BOOL,
         False,
         "Allow what a role allows only to its members and the superuser, whatever the ACL of / "
         "grants. Four-letter commands that show more than numbers then require 4lw.operators.",
@@ -174,14 +174,14 @@ class AdminSettings:
     )
     console_enabled: bool = own(
         "console.enabled",
-        FLAG,
+        BOOL,
         True,
         "Serve the console and its JSON API on the admin port.",
         reloadable=True,
     )
     console_write: bool = own(
         "console.write",
-        FLAG,
+        BOOL,
         False,
         "Let signed-in console users change znodes and close sessions, subject to ACLs.",
         reloadable=True,
@@ -221,18 +221,18 @@ class AdminSettings:
         "metrics.exporters.",
     )
     metrics_exporters: tuple[str, ...] = own(
-        "metrics.exporters", WORDS, (), "Names of plugins that export metrics."
+        "metrics.exporters", NAMES, (), "Names of plugins that export metrics."
     )
     metrics_sampling: bool = own(
         "metrics.sampling",
-        FLAG,
+        BOOL,
         True,
         "Sample requests to measure read latency and to find the busiest paths, sessions and "
         "users.",
     )
     metrics_top_public: bool = own(
         "metrics.top.public",
-        FLAG,
+        BOOL,
         False,
         "Show the busiest paths, sessions and users (zkd_top_*) to every client of the metrics "
         "port. If clients must authenticate, also show namespaces and tenants on that port and in "
@@ -300,15 +300,15 @@ class AdminSettings:
     )
     audit_sinks: tuple[str, ...] = own(
         "audit.sinks",
-        WORDS,
+        NAMES,
         (),
         "Names of the plugins that write the audit log, such as log,json.",
         default_text="the sink selected by audit.impl.class",
     )
     audit_denied: bool = own(
-        "audit.denied", FLAG, True, "Also audit reads denied by an ACL, and failed authentication."
+        "audit.denied", BOOL, True, "Also audit reads denied by an ACL, and failed authentication."
     )
-    audit_reads: bool = own("audit.reads", FLAG, False, "Audit every read. This slows down reads.")
+    audit_reads: bool = own("audit.reads", BOOL, False, "Audit every read. This slows down reads.")
     pause_monitor: bool = setting(
         "jvm.pause.monitor",
         BOOL,

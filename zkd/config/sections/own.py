@@ -348,7 +348,7 @@ class OwnSettings:
     )
     four_letter_loopback_whitelist: frozenset[str] = own(
         "4lw.loopback.whitelist",
-        kinds.WORDS,
+        kinds.NAMES,
         frozenset(),
         "Additional four-letter commands that are allowed from 4lw.loopback.networks. If clients "
         "must authenticate, dump requires a certificate unless a whitelist explicitly allows it.",
@@ -391,7 +391,7 @@ class OwnSettings:
     )
     plugins_disabled: tuple[str, ...] = own(
         "plugins.disabled",
-        kinds.WORDS,
+        kinds.NAMES,
         (),
         "Names of installed plugins that must not be loaded; * is a wildcard.",
     )
