@@ -52,6 +52,7 @@ __all__ = [
     "printable",
     "private_files",
     "refuse_revoked",
+    "require_forward_secrecy",
 ]
 
 INTERVAL_S: Final = 10.0
@@ -90,6 +91,13 @@ def refuse_revoked(context: ssl.SSLContext, pem: bytes) -> None:
     from zkd.config.tls import handshakes
 
     handshakes.refuse_revoked(context, pem)
+
+
+def require_forward_secrecy(context: ssl.SSLContext) -> None:
+    """Remove the cipher suites without forward secrecy from a context."""
+    from zkd.config.tls import contexts
+
+    contexts.require_forward_secrecy(context)
 
 
 class CrossSiteGuard:

@@ -104,6 +104,8 @@ def _keys(text: str | None) -> str | Path | None:
 def _tls(ca_file: Path | None) -> ssl.SSLContext:
     """Return a context in which every trusted certificate is a trust anchor, as in zkd's stores."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if hasattr(support, "require_forward_secrecy"):  # zkd 1.3.0 lacks it
+        support.require_forward_secrecy(context)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_file is None:
         context.load_default_certs()

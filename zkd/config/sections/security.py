@@ -83,7 +83,7 @@ class StoreSettings:
         WORDS,
         (),
         "Accepted cipher suites, by their IANA names.",
-        default_text="OpenSSL's default",
+        default_text="OpenSSL's suites with forward secrecy",
         note="The names are translated for OpenSSL. An unknown name is logged as a warning.",
     )
 

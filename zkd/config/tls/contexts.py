@@ -45,6 +45,8 @@ TICKET_KEYS_S = 3600.0
 else would make a client's chain be verified again."""
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _ASKED = {"none": ssl.CERT_NONE, "want": ssl.CERT_OPTIONAL, "need": ssl.CERT_REQUIRED}
+_EPHEMERAL = ("kx-ecdhe", "kx-dhe")
+"""OpenSSL's names of the key exchanges with forward secrecy. All suites of TLS 1.3 have it."""
 _WEAK = {
     "EE_KEY_TOO_SMALL": ("weak_key", "a key in it is too short"),
     "CA_KEY_TOO_SMALL": ("weak_key", "a CA's key in it is too short"),
@@ -79,14 +81,23 @@ class _Following(ssl.SSLContext):
 
 
 def new_context(protocol: int, kind: type[ssl.SSLContext] = ssl.SSLContext) -> ssl.SSLContext:
-    """A context in which every trusted certificate is a trust anchor, as in Java.
+    """A context in which every trusted certificate is a trust anchor, as in Java, and whose
+    cipher suites have forward secrecy.
 
     By default OpenSSL requires a chain to end in a self-signed certificate. A store with only an
     issuing CA, or with single peers, would then admit nobody.
     """
     context = kind(protocol)
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    require_forward_secrecy(context)
     return context
+
+
+def require_forward_secrecy(context: ssl.SSLContext, configured: Iterable[str] = ()) -> None:
+    """Remove a context's suites of TLS 1.2 that lack forward secrecy, and add the `configured`
+    ones, which have IANA names. Whatever else the system's policy has disabled stays disabled."""
+    names = [suite["name"] for suite in context.get_ciphers() if suite["kea"] in _EPHEMERAL]
+    context.set_ciphers(":".join([*names, *split_suites(configured)[1]]))
 
 
 def server_context(

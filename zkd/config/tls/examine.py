@@ -22,7 +22,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.rights import open_to_others
 from zkd.config.sections.security import StoreSettings
 from zkd.config.tls import issuers
-from zkd.config.tls.contexts import REISSUE, Set, Stores, new_context
+from zkd.config.tls.contexts import REISSUE, Set, Stores, new_context, require_forward_secrecy
 from zkd.config.tls.names import DialedNames, is_mismatch, stands_for
 from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trusted, trust_store
 
@@ -274,6 +274,7 @@ def _members_accept(certificate: x509.Certificate, store_set: Set, host: str) ->
     None if the handshake fails for another reason. Raises OperatorError."""
     server = Stores(store_set.settings, store_set.prefix, client_auth="none").server
     client = new_context(ssl.PROTOCOL_TLS_CLIENT)
+    require_forward_secrecy(client, store_set.settings.ciphersuites)
     client.load_verify_locations(cadata=certificate.public_bytes(Encoding.DER))
     names = DialedNames()
     for _ in range(2):  # a member dials again

@@ -470,7 +470,9 @@ def _may_be_a_client_port(host: str, port: int, within_s: float) -> bool:
 
 def _speaks_tls(host: str, port: int, within_s: float) -> bool:
     """Return whether a port speaks TLS. Any certificate will do: nothing secret is sent."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    from zkd.config.tls.contexts import new_context
+
+    context = new_context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     with network.connect(host, port, within_s) as connection:

@@ -64,10 +64,11 @@ class Tls:
             distinguish_namesakes(self.context)
 
     def _take_stores(self, config: Config, *, trust: bool, identity: bool) -> None:
-        from zkd.config.tls.contexts import apply_lists, load_identity
+        from zkd.config.tls.contexts import apply_lists, load_identity, require_forward_secrecy
         from zkd.config.tls.stores import key_store, read_identity, read_trusted, trust_store
 
         settings = config.client_tls
+        require_forward_secrecy(self.context, settings.ciphersuites)
         chain: list[bytes] = []
         with suppress(OperatorError):  # other users cannot read the key store
             if own := key_store(settings, "ssl."):

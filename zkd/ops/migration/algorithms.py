@@ -35,7 +35,7 @@ _USUAL_SUITES: Final = (
     *(f"TLS_ECDHE_{key}_WITH_{cipher}" for cipher in _CIPHERS for key in ("ECDSA", "RSA")),
 )
 """The suites with forward secrecy that zkd may offer by default. Apache ZooKeeper 3.8 offers no
-others by default (X509Util.java), but OpenSSL may."""
+others by default (X509Util.java)."""
 
 
 def name_suites(entry: str) -> bool:
@@ -46,13 +46,15 @@ def name_suites(entry: str) -> bool:
 
 
 def allowed_suites(configured: Sequence[str], entries: Iterable[str]) -> list[str]:
-    """Return the configured suites, or else the usual ones, that none of the entries disables."""
+    """Return the configured suites, or else the usual ones, that none of the entries disables.
+    The list is empty if zkd's default needs no change."""
     entries = list(entries)
 
     def allowed(suites: Sequence[str]) -> list[str]:
         return [suite for suite in suites if not any(_disables(one, suite) for one in entries)]
 
-    return allowed(configured) or allowed(_USUAL_SUITES)
+    suites = allowed(configured) or allowed(_USUAL_SUITES)
+    return suites if configured or len(suites) < len(_USUAL_SUITES) else []
 
 
 def _disables(entry: str, suite: str) -> bool:

@@ -61,16 +61,13 @@ def suites(made) -> list[str]:
 def test_a_stock_jdk_is_no_obstacle_and_its_disabled_suites_stay_disabled(planned) -> None:
     made = planned()
     assert obstacles(made) == []
-    assert {GCM, CBC, "TLS_AES_128_GCM_SHA256"} <= set(suites(made))
-    assert not any(suite.startswith("TLS_RSA_") for suite in suites(made))
+    assert "ssl.ciphersuites" not in made.translation.texts()
     assert suites(planned(config=f"ssl.ciphersuites={STATIC},{GCM}")) == [GCM]
     assert suites(planned(overrides={"ssl.ciphersuites": STATIC})) == [STATIC]
 
 
-def test_apache_zookeepers_default_suites_stay_those_with_forward_secrecy(planned) -> None:
-    default = suites(planned(security=""))
-    assert GCM in default
-    assert all("_ECDHE_" in suite or "_WITH_" not in suite for suite in default)
+def test_without_disabled_suites_the_setting_stays_as_it_is(planned) -> None:
+    assert "ssl.ciphersuites" not in planned(security="").translation.texts()
     assert suites(planned(security="", config=f"ssl.ciphersuites={STATIC}")) == [STATIC]
 
 
