@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import file_systems, rights
 from zkd.base.system.ownership import make_folder
-from zkd.config import exposures
+from zkd.config import exposures, remembered
 from zkd.storage.files import (
     IDENTITY_NAME,
     LOCK_NAME,
     LOG_NAME,
     MARK_NAME,
+    MEMBERS_NAME,
     OLD_LOG_NAME,
     PERMIT_NAME,
     TREES,
@@ -79,6 +80,25 @@ def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> Non
     _refuse_reinitialized(config)
     _refuse_closed_files(config)
     exposures.refuse_open_files(config)
+    _refuse_member_alone(config)
+
+
+def _refuse_member_alone(config: Config) -> None:
+    """Raise OperatorError if a standalone server would serve the data of an ensemble's member. The
+    other members may be serving too, and would never get its writes."""
+    my_id = config.data_dir / "myid"
+    kept = None if config.distributed or not my_id.exists() else remembered.read(config.data_dir)
+    if kept is not None and len(kept.active.servers) > 1:
+        members = ", ".join(map(str, sorted(kept.active.servers)))
+        file = shlex.quote(str(config.source or "CONFIG"))
+        raise OperatorError(
+            f"the configuration is for a standalone server, but this data belongs to a member of "
+            f"an ensemble with the servers {members}",
+            str(config.data_dir / MEMBERS_NAME),
+            "restore the server lines of the configuration. To serve a copy of the data alone, as "
+            f"a separate ensemble, run: zkd ensemble fork {file}",
+            code="server_lines_missing",
+        )
 
 
 def _refuse_uninitialized(key: str, folder: Path, config: Config) -> None:
