@@ -40,6 +40,9 @@ class EnsembleIdentity:
     """The IDs of the ensemble from which `zkd ensemble fork` has separated this data."""
     floor: int = 0
     """New transactions get an epoch above this one, so that zxids do not go back."""
+    unanimous: bool = False
+    """Every voter has stored the settled `id`, so data without it is foreign. This ends when a
+    server of Apache ZooKeeper becomes a follower."""
 
     @property
     def known(self) -> str:
@@ -73,6 +76,11 @@ class EnsembleIdentity:
         if self.id in other._left or other.id in self._left:
             return True
         return self._is_unrelated_to(other) or other._is_unrelated_to(self)
+
+    def disowns(self, other: EnsembleIdentity) -> bool:
+        """Whether data with the identity `other` is foreign, as it lacks this unanimous ID. An
+        observer may lack the ID after a restore or a fork, and is known by the ID that it left."""
+        return self.unanimous and other.id != self.id and self._left.isdisjoint(other._left)
 
     @property
     def _left(self) -> frozenset[str]:
@@ -110,6 +118,7 @@ class EnsembleIdentity:
             _ids(found.get("former", ())),
             _ids(found.get("copy_of", ())),
             _epoch(found.get("floor", 0)),
+            found.get("settled") is True and found.get("unanimous") is True,
         )
 
     @classmethod
@@ -126,6 +135,15 @@ class EnsembleIdentity:
         if self.former:
             return f"none yet (successor of {self.former[-1]})"
         return f"none yet (fork of {self.copy_of[-1]})" if self.copy_of else "none yet"
+
+
+@dataclass(frozen=True, slots=True)
+class Extent:
+    """The size and the age of a tree, by which an operator tells two ensembles apart."""
+
+    znodes: int
+    since_ms: int = 0
+    """The time at which its oldest znode was created; 0 if no client has created one."""
 
 
 def _last(names: Iterable[str]) -> tuple[str, ...]:

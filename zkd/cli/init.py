@@ -22,15 +22,13 @@ def init(file: Path, my_id: int | None, empty: bool, as_json: bool) -> None:
     command also writes the empty file dataDir/initialize, which allows the first start with
     datadir.autocreate=false or db.autocreate=false.
 
-    A server that has data and no myid keeps its data, and gets only that file. The command refuses
-    if new voters could form an empty ensemble without this server, unless CONFIG has
-    ensemble.join=true.
+    A server that has data and no myid keeps its data, and gets only that file.
     """
     done = initialize(file, my_id, empty=empty)
     summary = {"data_dir": str(done.data_dir), "data_log_dir": str(done.log_dir), "myid": my_id}
     lists = {"made": list(map(str, done.made)), "aside": list(map(str, done.aside))}
     lines = [f"the old data is in {directory}" for directory in done.aside]
-    lines += ["kept the data", "give each empty voter ensemble.join=true"] if done.kept else []
+    lines += ["kept the data"] if done.kept else []
     lines += [f"created {directory}" for directory in done.made]
     lines.append(f"no {MYID} was written" if my_id is None else f"wrote {done.data_dir / MYID}")
     options.print_result(as_json, summary | lists, *lines)

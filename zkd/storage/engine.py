@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -26,7 +26,7 @@ from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import ZXID, rows_of
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
+from zkd.storage.errors import DiskFull, FilesLost, LogCorrupt, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import LOG_NAME, TREES, DirectoryLock, DiskReserve, find_log, tree_path
 from zkd.storage.repair.recovery import (
     GivenUp,
@@ -44,12 +44,14 @@ from zkd.storage.space.survey import Archive
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.migration import Migration
+from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID, count_between, mean_row_bytes
 from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 from zkd.storage.txnlog.staged import Rows, StagedRows
+from zkd.tree import origin
 
 ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
@@ -410,6 +412,23 @@ class Engine:
         """Write both epochs durably. The peer may acknowledge an epoch only after this returns."""
         self._guarded(lambda: self.log.set_epochs(accepted, current))
         self._claim()
+
+    def is_next_tree_unrelated(self, alive: Callable[[], None]) -> bool:
+        """Whether the next tree-N.db, which holds a leader's snapshot, shares no znode with this
+        server's data. False if the data is damaged. `alive` is a heartbeat."""
+        with suppress(TreeDamaged, LogCorrupt):
+            if not self._has_znodes():  # the first ones may be only in the log
+                self._guarded(lambda: self._flush_committed(alive))
+            with self._reader(self.generation) as old, self._reader(self.generation + 1) as new:
+                return origin.is_unrelated(old, new)
+        return False
+
+    def _has_znodes(self) -> bool:
+        with self._reader(self.generation) as tree:
+            return bool(origin.births(tree))
+
+    def _reader(self, generation: int) -> closing[TreeReader]:
+        return closing(TreeReader(tree_path(self.data_dir, generation), vfs=self.settings.vfs))
 
     def rescue(self, alive: Callable[[], None]) -> Path:
         """Before a leader's snapshot replaces committed data, copy the tree with the whole log

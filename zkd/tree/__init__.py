@@ -14,5 +14,6 @@ A transaction changes the tree:
     effects.py       the changes as storage and front-ends receive them
     watches.py       the watches that effects trigger
     containers.py    the containers and TTL nodes that are due for deletion
+origin.py tells the trees of different ensembles apart.
 Values: paths.py, stat.py, acl.py, acl_change.py, ephemeral.py, digest.py, errors.py, settings.py.
 """

@@ -121,7 +121,7 @@ class RollCall:
         direct = role.relay is None and not (role.observer and state.settings.behind_master)
         # Others may have passed on the vote of a server that has vanished since.
         connects = role.phase is LearnerPhase.CONNECTING
-        unheard = connects and not stated.has_heard(frozenset((leader,)))
+        unheard = connects and leader not in stated.heard()
         if role.heartbeats is not None:
             self._rest()
         elif role.phase is LearnerPhase.CHOOSING or not direct:
@@ -163,7 +163,7 @@ class RollCall:
                 present.add(sid)
             elif stated.takes_calls(sid):
                 unsure[sid] = expected
-            elif expected and (handler is not None or stated.has_heard(frozenset((sid,)))):
+            elif expected and (handler is not None or sid in stated.heard()):
                 present.add(sid)  # only initLimit and syncLimit apply to this voter
         if role.is_quorum(present) or role.broadcast.has_long_work():
             if role.phase is LeaderPhase.BROADCAST:

@@ -1,9 +1,9 @@
 """How the servers of an ensemble agree on an ensemble ID, and keep other ensembles out.
 
 A leader proposes the best ID that a quorum holds, or a new ID, stamped with its epoch. The ID is
-final (*settled*) once a quorum has stored it in that epoch, so every later leader finds it. Apache
-ZooKeeper and earlier releases send no ID, and are never excluded. Under such a leader the other
-servers agree on a provisional ID through their notifications.
+final (*settled*) once a quorum has stored it in that epoch, so every later leader finds it. It is
+*unanimous* while every voter has it. Apache ZooKeeper sends no ID (`electing/origins.py`). Under
+such a leader the other servers agree on a provisional ID through their notifications.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity, Extent
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.faults import PeerFault
 from zkd.zab.progress import DiskMarks
@@ -32,6 +32,7 @@ _COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
 _EARLY_COMMITS: Final = "early_commits"
 _FOUNDS: Final = "founds"
+_EXTENT: Final = "extent"
 _REACHED: Final = "reached"
 _ROLLED_BACK: Final = "rolled_back"
 _NONE: Final = EnsembleIdentity()
@@ -128,21 +129,50 @@ class StatedIdentities:
         rounds = [one.round for one in self._said.values() if one.state is ServerState.LOOKING]
         return max(rounds, default=0)
 
-    def has_heard(self, sids: frozenset[int]) -> bool:
-        return sids <= self._said.keys()
+    def _among(self, sids: Iterable[int]) -> dict[int, Notification]:
+        return {sid: self._said[sid] for sid in sids if sid in self._said}
+
+    def without_epoch(self, sids: Iterable[int]) -> frozenset[int]:
+        """Those of these servers that have said that they have never served in an ensemble."""
+        heard = self._among(sids).items()
+        return frozenset(sid for sid, said in heard if said.peer_epoch <= 0 and said.zxid != -1)
+
+    def with_final_id(self, sids: Iterable[int]) -> frozenset[int]:
+        return frozenset(sid for sid in sids if (self.of(sid) or _NONE).settled)
+
+    def voting(self, sids: Iterable[int]) -> frozenset[int]:
+        """Those of these servers that look for a leader, and do not withhold their votes."""
+        heard = self._among(sids).items()
+        return frozenset(
+            sid for sid, said in heard if said.state is ServerState.LOOKING and said.zxid >= 0
+        )
+
+    def candidates(self, sids: Iterable[int]) -> frozenset[int]:
+        """Those of these servers that have data, and vote for themselves or lead."""
+        heard = self._among(sids).items()
+        return frozenset(sid for sid, said in heard if said.leader == sid and said.zxid > 0)
+
+    def disowns(self, candidate: int, voters: Iterable[int]) -> bool:
+        """Whether the data of `candidate` is foreign by the identity of one of the `voters`."""
+        theirs = self.of(candidate) or _NONE
+        stated = [self.of(sid) or _NONE for sid in voters]
+        return any(one.excludes(theirs) or one.disowns(theirs) for one in stated)
+
+    def extent_of(self, sid: int) -> Extent | None:
+        said = self._said.get(sid)
+        return None if said is None else said.extent
 
     def has_data(self, sids: Iterable[int]) -> bool:
         """Whether any of these servers has voted for a nonempty log, or serves in an epoch."""
         return any(
             said.zxid not in (0, LOWEST)
             or (said.state is not ServerState.LOOKING and said.peer_epoch > 0)
-            for said in (self._said[sid] for sid in sids if sid in self._said)
+            for said in self._among(sids).values()
         )
 
     def has_founder(self, sids: Iterable[int]) -> bool:
-        """Whether any of these servers is empty, and was told to found an ensemble."""
-        heard = (self._said[sid] for sid in sids if sid in self._said)
-        return any(said.zxid == said.peer_epoch == 0 and said.founds for said in heard)
+        """Whether any of these servers has no epoch yet, and has `ensemble.join=false`."""
+        return any(self._said[sid].founds for sid in self.without_epoch(sids))
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
         """The ensemble identities of the servers that vote for `leader`, except foreign ones."""
@@ -240,7 +270,7 @@ def statement(
 
 def read_committed(stated: bytes) -> int:
     """Return the committed zxid in a statement that `read_identity` has accepted; 0 if none."""
-    return _zxid(json.loads(stated).get(_COMMITTED))
+    return _positive(json.loads(stated).get(_COMMITTED))
 
 
 def read_rolled_back(stated: bytes) -> bool | None:
@@ -255,8 +285,8 @@ def asks_for_early_commits(stated: bytes) -> bool:
     return json.loads(stated).get(_EARLY_COMMITS) is True
 
 
-def _zxid(zxid: object) -> int:
-    return zxid if isinstance(zxid, int) and 0 < zxid < 1 << 63 else 0
+def _positive(number: object) -> int:
+    return number if isinstance(number, int) and 0 < number < 1 << 63 else 0
 
 
 def read_identity(data: bytes | None) -> EnsembleIdentity:
@@ -275,10 +305,11 @@ def before(
     clickhouse: bool = False,
     founds: bool = False,
     marks: Mapping[int, int] | None = None,
+    extent: Extent | None = None,
 ) -> str:
     """Prefix a notification's configuration text with a comment that states the ensemble ID.
     `roll_call` adds that the sender answers liveness queries (CALL), `clickhouse` that it serves
-    ClickHouse Keeper's writes as a leader, and `founds` that it was told to found an ensemble.
+    ClickHouse Keeper's writes as a leader, and `founds` that it has `ensemble.join=false`.
     `marks` says how far the disks of servers have got. Other software skips the comment."""
     if identity is None:
         return config
@@ -286,6 +317,8 @@ def before(
     fields = identity.fields() | {name: True for name, has in abilities.items() if has}
     if marks:
         fields[_REACHED] = marks
+    if extent is not None:
+        fields[_EXTENT] = [extent.znodes, extent.since_ms]
     return f"{_MARK}{json.dumps(fields, separators=(',', ':'))}\n{config}"
 
 
@@ -308,7 +341,15 @@ def announces_founding(text: str) -> bool:
 def read_mark(text: str, sid: int) -> int:
     """Return the mark of server `sid` in a notification's valid configuration text; 0 if none."""
     marks = _field(text, _REACHED)
-    return _zxid(marks.get(str(sid))) if isinstance(marks, dict) else 0
+    return _positive(marks.get(str(sid))) if isinstance(marks, dict) else 0
+
+
+def read_extent(text: str) -> Extent | None:
+    """Return the size and the age of the tree in a notification's valid configuration text."""
+    stated = _field(text, _EXTENT)
+    if not isinstance(stated, list) or len(stated) != 2:
+        return None
+    return Extent(_positive(stated[0]), _positive(stated[1]))
 
 
 def _field(text: str, name: str) -> object:

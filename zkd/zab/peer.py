@@ -15,6 +15,7 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Final
 
+from zkd.base.ensemble_identity import Extent
 from zkd.base.jute.election import ABSENT, CALL, PRESENT
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.protocol import Op
@@ -82,6 +83,8 @@ class QuorumPeer:
         """The active role; None while this server looks for a leader."""
         self.halted: str | None = None
         """Why the state machine has stopped and ignores all inputs; None while it runs."""
+        self.extent: Extent | None = None
+        """The size and the age of the tree, which the driver sets. Notifications state them."""
         self.disk = DiskWatch()
         self._roll_call = RollCall(state, self.election)
         self._suspicion = Suspicion(state, self.election, self._roll_call, self._notify)
@@ -372,7 +375,8 @@ class QuorumPeer:
                 if theirs.state is ServerState.LOOKING:
                     self._notify(sid)
                 return
-            if theirs.identity is not None and own.known in ("", theirs.identity.id):
+            stated = theirs.identity
+            if stated is not None and own.known in ("", stated.id) and not stated.disowns(own):
                 self._check_disk(sid, theirs.mark, own.floor)
         vote = self._own_appointment()  # from a reconfiguration it has round 0, below any search
         if vote is not None and vote.round > 0 and election.has_left(sid, theirs, vote):
@@ -444,6 +448,7 @@ class QuorumPeer:
                     roll_call=calls,
                     mark=mark,
                     founds=founds,
+                    extent=self.extent,
                 )
                 out.append(Notify(output.to_sid, own))
             elif isinstance(output, ConnectAll):
@@ -576,6 +581,7 @@ class QuorumPeer:
             state.now_ms,
             candidate=state.sound,
             empty=state.identity is not None and state.current == 0,
+            rolled_back=state.rolled_back,
             lost=self._lost_leader,
         )
         self._elect(outputs)

@@ -24,8 +24,6 @@ class ElectionSettings:
     brief_ms: int | None = None
     """A shorter `finalize_ms` for when all voters agree. None turns zkd's shorter waits off."""
     reconfig_enabled: bool = False
-    founding_ms: int = 0
-    """How long after its start a server without data waits to hear from all voters."""
     trusts_new_members: bool = False
     """Take a newer configuration also from a non-voter that belongs to this ensemble."""
     authenticated: bool = False
@@ -33,9 +31,9 @@ class ElectionSettings:
     witness_ms: int = 0
     """How long after its start a voter waits for members that may know that its disk is old."""
     joins: bool = False
-    """This server was told to join an ensemble, and must not found one (`ensemble.join`)."""
+    """Found no empty ensemble, even if all voters are empty (`ensemble.join=true`)."""
     founds: bool = False
-    """This server was told to found an ensemble, even with servers that were told to join."""
+    """Let any quorum of voters without an epoch found an ensemble (`ensemble.join=false`)."""
 
 
 @dataclass(frozen=True, slots=True)

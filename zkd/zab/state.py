@@ -7,6 +7,7 @@ name durable data. The durable epochs never decrease, and currentEpoch <= accept
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.session_key import SessionKey
@@ -148,6 +149,13 @@ class PeerState:
         if own is not None and not own.settled and identity != own:
             self.identity = identity
             self.out.append(outputs.SaveIdentity(identity))
+
+    def set_unanimous(self, unanimous: bool) -> None:
+        """Store whether every voter has this server's final ensemble ID."""
+        own = self.identity
+        if own is not None and own.settled and own.unanimous != unanimous:
+            self.identity = replace(own, unanimous=unanimous)
+            self.out.append(outputs.SaveIdentity(self.identity))
 
     def forget_identity(self) -> None:
         """Drop the ensemble identity, because another ensemble's data will replace this data."""

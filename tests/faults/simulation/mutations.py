@@ -26,8 +26,10 @@ from zkd.zab import outputs as o
 from zkd.zab import state as states
 from zkd.zab.electing import election, electorate
 from zkd.zab.electing.lists import established
+from zkd.zab.electing.origins import Origins
 from zkd.zab.failure_detection import Suspicion
 from zkd.zab.faults import PeerFault
+from zkd.zab.identities import StatedIdentities
 from zkd.zab.inputs import Txn
 from zkd.zab.leading import broadcast, learners
 from zkd.zab.leading.broadcast import Broadcast
@@ -274,6 +276,32 @@ def _admit_strangers() -> list[Patch]:
         (LearnerHandler, "check_identity", lambda self, sid, named: None),
         (CatchUp, "take_identity", identifying),
     ]
+
+
+def _found_by_a_quorum() -> list[Patch]:
+    """As release 1.3.0 does, two ticks after its start."""
+    return [
+        (election.Election, "awaited_to_found", lambda self: frozenset()),
+        (election.Election, "observers_with_data", lambda self: frozenset()),
+    ]
+
+
+def _trust_data_without_an_id() -> list[Patch]:
+    """As release 1.3.0 does, in the election and at the leader."""
+    return [
+        (Origins, "admits", lambda self, candidate: True),
+        (Origins, "refuses_leader", lambda self, leader: False),
+        (LearnerHandler, "has_foreign_data", property(lambda self: False)),
+    ]
+
+
+def _let_empty_voters_choose_an_ensemble() -> list[Patch]:
+    """As release 1.3.0 does."""
+    return [(StatedIdentities, "disowns", lambda self, candidate, voters: False)]
+
+
+def _take_the_id_before_the_snapshot() -> list[Patch]:
+    return [(CatchUp, "_is_foreign_to", lambda self, theirs: False)]
 
 
 def _settle_an_id_without_a_quorum() -> list[Patch]:
@@ -539,6 +567,10 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _count_old_disks,
         _mark_what_is_only_sent,
         _admit_strangers,
+        _found_by_a_quorum,
+        _trust_data_without_an_id,
+        _let_empty_voters_choose_an_ensemble,
+        _take_the_id_before_the_snapshot,
         _settle_an_id_without_a_quorum,
         _put_nothing_aside,
         _ignore_the_floor,
@@ -574,6 +606,22 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _take_an_empty_log_for_all_that_was_delivered,
     )
 }
+
+
+@contextlib.contextmanager
+def recorded_lives() -> Iterator[None]:
+    """Servers found an ensemble and judge IDs as release 1.3.0 does. The seeds that tests name
+    below STRANGERS were chosen with those rules, and one more message gives a seed another life."""
+    patches = [
+        *_found_by_a_quorum(),
+        *_trust_data_without_an_id(),
+        (EnsembleIdentity, "disowns", lambda self, other: False),
+        (PeerState, "set_unanimous", lambda self, unanimous: None),
+    ]
+    with contextlib.ExitStack() as stack:
+        for where, what, other in patches:
+            stack.enter_context(mock.patch.object(where, what, other))
+        yield
 
 
 @contextlib.contextmanager

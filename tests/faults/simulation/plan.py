@@ -50,9 +50,13 @@ lives are short, and have no trial."""
 EARLY = 200_000
 """From this seed on some servers or all use early commits, and acks are often lost. Most of these
 lives begin with three voters. They are short, and in half of them connections outlast a role."""
+STRANGERS = 1_000_000
+"""From this seed on those lives also have wiped majorities, and foreign volumes without an ID."""
 
 BOUNDS = (0, RECONFIGURED, EDITED, FLUSHED, OPERATED, RESUMED, BEATING, RELAYED, STALE, MARKED)
-RANGES = [range(first, end) for first, end in itertools.pairwise((*BOUNDS, EARLY, 10**6))]
+RANGES = [
+    range(first, end) for first, end in itertools.pairwise((*BOUNDS, EARLY, STRANGERS, 2 * 10**6))
+]
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -137,6 +141,8 @@ class Plan:
     marking: tuple[bool, ...] = ()  # whether each server in turn detects old disks
     committing_early: tuple[bool, ...] = ()  # whether each server in turn uses early commits
     lose_ack: int = 0
+    wipe_majority: int = 0
+    unnamed: int = 0  # a foreign volume without an ID
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -209,6 +215,8 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    if seed >= STRANGERS:
+        return _with_strangers(seed)
     if seed >= EARLY:
         return _with_early_commits(seed)
     if seed >= MARKED:
@@ -228,8 +236,8 @@ def plan(seed: int) -> Plan:
 
 def sample(count: int, key: str) -> list[int]:
     """Return seeds from each range in turn. The key, such as a commit, determines them. The last
-    range has five turns, because only its servers have all that a real server has."""
-    rng, turns = random.Random(key), itertools.cycle(RANGES + 4 * RANGES[-1:])
+    two ranges have three turns each, because only their servers have all that a real server has."""
+    rng, turns = random.Random(key), itertools.cycle(RANGES + 2 * RANGES[-2:])
     return [rng.choice(seeds) for seeds in itertools.islice(turns, count)]
 
 
@@ -237,6 +245,22 @@ def seeds_with(trial: str, count: int) -> list[int]:
     """The first seeds from STALE on that end with this trial."""
     seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
     return list(itertools.islice(seeds, count))
+
+
+def _with_strangers(seed: int) -> Plan:
+    dice = random.Random(f"strangers {seed}")
+    plans = (plan(dice.randrange(EARLY, STRANGERS)) for _ in itertools.count())
+    the_plan = next(one for one in plans if one.identities and not one.oracle)
+    if dice.random() < 0.7:  # most faults of volumes wait until the member lists agree
+        the_plan = dataclasses.replace(the_plan, edit=0, reconfigure=0)
+    return dataclasses.replace(
+        the_plan,
+        seed=seed,
+        rounds=min(the_plan.rounds, 10),
+        wipe_majority=dice.choice((5, 30)),
+        unnamed=dice.choice((5, 30)),
+        foreign=dice.choice((0, 5, 15)),
+    )
 
 
 def _with_early_commits(seed: int) -> Plan:

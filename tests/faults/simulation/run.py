@@ -136,6 +136,8 @@ class Life:
                 "restart_peer",
                 "fall_behind",
                 "lose_ack",
+                "wipe_majority",
+                "unnamed",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
@@ -442,6 +444,12 @@ class Life:
     def _foreign(self) -> None:
         self.volumes.mount_foreign()
 
+    def _wipe_majority(self) -> None:
+        self.volumes.wipe_majority()
+
+    def _unnamed(self) -> None:
+        self.volumes.mount_unnamed()
+
     def _old_volume(self) -> None:
         self.volumes.copy_or_mount_old()
 
@@ -522,6 +530,7 @@ class Life:
         network.saturated.clear()
         self.volumes.remove_strangers()
         if self.plan.upgrade:
+            group.count("upgrades")
             group.identifying = set(group.nodes)
             for node in group.nodes.values():
                 node.crash()

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import Executor
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 import pytest
 
-from tests.faults.simulation.mutations import MUTATIONS, mutated
-from tests.faults.simulation.plan import EARLY, EDITED, MARKED, RELAYED, seeds_with
+from tests.faults.simulation.mutations import MUTATIONS, mutated, recorded_lives
+from tests.faults.simulation.plan import EARLY, EDITED, MARKED, RELAYED, STRANGERS, seeds_with
 from tests.faults.simulation.run import Result, run
+from tests.faults.simulation.volumes import ONE_HISTORY
 
 TELLING = frozenset({"durable", "promises"})
 """The rules on what a server says, whatever comes of it."""
@@ -43,6 +45,7 @@ def case(
 EDITING = range(EDITED, EDITED + 20)
 MARKING = range(MARKED, MARKED + 100)
 AHEAD = range(EARLY, EARLY + 20)
+STRANGE = range(STRANGERS, STRANGERS + 40)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -74,6 +77,11 @@ CASES = [
     case("mark what is only sent", "accused", seeds=MARKING),
     case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
     case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=TAKING_PART),
+    case("found by a quorum", "empty", seeds=STRANGE, blind=ONE_HISTORY | {"identity"}),
+    case("trust data without an id", "strangers", seeds=STRANGE),
+    case("trust data without an id", "foreign", seeds=STRANGE, blind=TAKING_PART | ONE_HISTORY),
+    case("let empty voters choose an ensemble", "strangers", seeds=STRANGE),
+    case("take the id before the snapshot", "strangers", seeds=STRANGE),
     case("settle an id without a quorum", "identity", seeds=(40024, 40039)),
     case("put nothing aside", "aside", seeds=(40045, 40120)),
     case("ignore the floor", "zxids", seeds=(40015, 40037, 40054)),
@@ -110,8 +118,12 @@ CASES = [
 ]
 
 
+def lives(which: Case):
+    return recorded_lives() if which.seeds[0] < STRANGERS else nullcontext()
+
+
 def first_found(which: Case) -> Result | None:
-    with mutated(which.name):
+    with lives(which), mutated(which.name):
         for seed in which.seeds:
             result = run(seed, without=which.blind)
             if result.failure:
@@ -126,7 +138,8 @@ def test_a_broken_protocol_is_found_out(which: Case, sources: Executor) -> None:
     result = sources.submit(first_found, which).result()
     assert result is not None, f"not within {which.seeds}"
     assert result.rule in which.rules, result.failure
-    assert run(result.plan.seed).failure is None
+    with lives(which):
+        assert run(result.plan.seed).failure is None
 
 
 def test_every_mutation_has_a_case() -> None:

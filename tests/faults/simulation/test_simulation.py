@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from tests.faults.simulation.mutations import recorded_lives
 from tests.faults.simulation.plan import (
     BEATING,
     EARLY,
@@ -21,6 +22,7 @@ from tests.faults.simulation.plan import (
     RELAYED,
     RESUMED,
     STALE,
+    STRANGERS,
     plan,
     seeds_with,
 )
@@ -39,6 +41,13 @@ MET = [
     *("logs lost", "orphans", "ahead of the leader's disk", "oracle's words"),
     *("traps:ACKEPOCH", "traps:LEADERINFO", "traps:NEWLEADER", "traps:ACK", "traps:UPTODATE"),
 ]
+
+
+def rerun(seed):
+    """Return the life in which a seed has found a fault. It must hold with today's rules too."""
+    assert run(seed).failure is None
+    with recorded_lives():
+        return run(seed)
 
 
 def test_nothing_is_lost_and_all_heal() -> None:
@@ -105,10 +114,25 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
+@pytest.mark.parametrize("seeds", [60, in_suite("faults", 2000)])
+def test_no_empty_or_foreign_tree_is_served_while_a_member_has_the_data(seeds):
+    counts = Counter()
+    for seed in range(STRANGERS, STRANGERS + seeds):
+        result = run(seed)
+        assert result.failure is None, f"seed {seed}: {result.failure}"
+        counts += result.counts
+    met = (
+        *("wiped majorities", "wiped majorities beside a stranger with an ID", "foreign volumes"),
+        *("wiped majorities beside a stranger without an ID", "foreign volumes without an ID"),
+        *("strangers that run Apache ZooKeeper", "foreign data replaced"),
+    )
+    assert [what for what in met if not counts[what]] == []
+
+
 @pytest.mark.suite("faults")
 @pytest.mark.parametrize("seed", [203110, 203631, 953253])
 def test_a_recovery_ends_the_stall_after_an_undetected_rollback(seed: int) -> None:
-    assert run(seed).failure is None
+    assert rerun(seed).failure is None
 
 
 @pytest.mark.suite("faults")
@@ -135,7 +159,7 @@ def test_regions_return_to_one_stream(seeds: int) -> None:
 def test_connections_outlast_roles() -> None:
     """Mostly gentle lives, in which many do."""
     counts: Counter[str] = Counter()
-    for seed in (*range(RESUMED + 1, RESUMED + GENTLE), *range(RESUMED, RESUMED + 60, GENTLE)):
+    for seed in (*range(RESUMED + 1, RESUMED + GENTLE), *range(RESUMED, RESUMED + 100, GENTLE)):
         result = run(seed)
         assert result.failure is None, f"seed {seed}: {result.failure}"
         counts += result.counts
@@ -231,59 +255,59 @@ def test_a_leader_that_was_contradicted_is_no_obstacle_afterwards() -> None:
 
 def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_epoch() -> None:
     """The two settled a second ID, without the writes since the restore."""
-    assert run(40866).failure is None
+    assert rerun(40866).failure is None
 
 
 def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transaction() -> None:
     """That one had neither a transaction nor a settled ID, and passed for a founder."""
-    assert run(41806).failure is None
+    assert rerun(41806).failure is None
 
 
 def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> None:
     """Two of three voters put their data aside, and then wait for an operator."""
-    assert run(41530).failure is None
+    assert rerun(41530).failure is None
 
 
 def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing() -> None:
     """It withheld its vote, and its mark made the restarted leader wait for that vote."""
-    assert run(138313).failure is None
+    assert rerun(138313).failure is None
 
 
 @pytest.mark.parametrize(("seed", "emptied"), [(101434, 2), (102694, 2), (137241, 1)])
 def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied):
-    result = run(seed)
+    result = rerun(seed)
     assert (result.failure, result.counts["emptied observers"]) == (None, emptied)
 
 
 def test_committed_data_is_put_aside_although_two_leaders_have_used_the_last_epoch() -> None:
-    result = run(55866)
+    result = rerun(55866)
     assert not result.failure
     assert result.counts["put aside"]
 
 
 def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
     """A learner had it from NEWLEADER, and was elected."""
-    assert run(43057).failure is None
+    assert rerun(43057).failure is None
 
 
 def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
-    assert run(40975).failure is None
+    assert rerun(40975).failure is None
 
 
 def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same() -> None:
     """It counted by an edited list that had never served, and waited for a voter without a log."""
-    assert run(48080).failure is None
+    assert rerun(48080).failure is None
 
 
 def test_a_leader_that_is_elected_again_after_its_retirement_retires_again() -> None:
     """Until then a member did not find it, because all lists called it an observer."""
-    assert run(46796).failure is None
+    assert rerun(46796).failure is None
 
 
 def test_all_servers_rank_the_voters_of_a_list_alike_that_is_both_kept_and_proposed() -> None:
     """The servers that kept it voted for one candidate, and those that heard of it for another."""
-    assert run(44372).failure is None
+    assert rerun(44372).failure is None
 
 
 def test_nobody_votes_for_what_a_server_was() -> None:
@@ -294,7 +318,7 @@ def test_nobody_votes_for_what_a_server_was() -> None:
 @pytest.mark.parametrize("seed", [10628, 11575])
 def test_the_best_vote_is_repeated_though_others_repeat_theirs(seed: int) -> None:
     """Members had been changed, and the server with the longest log was silent for ever."""
-    assert run(seed).failure is None
+    assert rerun(seed).failure is None
 
 
 def test_an_observer_that_becomes_a_voter_is_there_for_the_leader() -> None:

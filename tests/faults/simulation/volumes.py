@@ -1,6 +1,7 @@
 """What operators do with the servers' volumes: wipe them, mix them up, recover and restore.
 
     one volume at a time is wiped or foreign: the next one waits until every voter has data again
+    or a majority at once, of which one may be foreign; a voter with the best log is spared
     an old volume counts as a wiped one, or ends the rules of `ONE_HISTORY` if it lacks witnesses
     a recovery or a restore begins a timeline; the volumes of the timeline before are strangers
 
@@ -16,7 +17,7 @@ from functools import partial
 from tests.faults.simulation.clients import Client
 from tests.faults.zab import ledger
 from tests.faults.zab.checks import Checks, is_quorum
-from tests.faults.zab.disk import Disk
+from tests.faults.zab.disk import UNNAMED, Disk
 from tests.faults.zab.group import Group, membership_of
 from tests.faults.zab.guarantees import FOREIGN
 from tests.faults.zab.node import Node
@@ -49,6 +50,8 @@ class Volumes:
         self._files = group.membership
         """The list with which the present timeline began."""
         self._copy: tuple[Node, Disk] | None = None
+        self._apache: set[int] = set()
+        """The servers that came back as Apache ZooKeeper, whose leaders count empty voters."""
 
     # ---- what an operator knows
 
@@ -100,7 +103,9 @@ class Volumes:
 
     def _can_bear_a_loss(self) -> bool:
         disks = [node.disk for node in self.group.nodes.values()]
-        if self.rolled_back or any(not one.trusted or not one.sound or one.doubts for one in disks):
+        if self.rolled_back or self._apache:
+            return False
+        if any(not one.trusted or not one.sound or one.doubts for one in disks):
             return False
         empty = self.without_history()
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
@@ -207,6 +212,70 @@ class Volumes:
         right = own if self.dice.random() < 0.5 else None
         self.group.after(self.dice.randint(1000, 8000), partial(self._mend, node, foreign, right))
 
+    def _is_unanimous(self) -> bool:
+        """Whether all servers agree on the voters, and know that each voter has their ID."""
+        disks = [node.disk for node in self.group.nodes.values()]
+        voters = {frozenset(one) for one in self._voters()}
+        return len(voters) == 1 and all(disk.identity.unanimous for disk in disks if disk.current)
+
+    def mount_unnamed(self) -> None:
+        """A server comes back with another ensemble's volume that has no ID."""
+        if not (self._can_bear_a_loss() and self._is_unanimous()):
+            return
+        node = self._victim()
+        behind = self._leave_some_behind(node)
+        self._exchange(node, self._unnamed(node), behind, "foreign volumes without an ID")
+
+    def _unnamed(self, node: Node) -> Disk:
+        """A volume as `zkd import` leaves it, or Apache ZooKeeper with its own. The operator mends
+        it later, unless a leader has."""
+        group, dice, disk = self.group, self.dice, self._foreign(node)
+        disk.timeline, disk.identity, disk.lists = UNNAMED, EnsembleIdentity(), ()
+        group.count("upgrades")  # its data, once replaced, may lack the ID
+        if node.sid in group.checks.voters and dice.random() < 0.5:
+            group.count("strangers that run Apache ZooKeeper")
+            group.identifying = group.identifying - {node.sid}
+            self._apache.add(node.sid)
+        group.after(dice.randint(3000, 8000), partial(self._mend, node, disk))
+        return disk
+
+    def _return_to_zkd(self, node: Node) -> None:
+        if node.sid in self._apache:
+            self._apache.remove(node.sid)
+            node.crash()
+            self.group.identifying = self.group.identifying | {node.sid}
+            self.group.after(10, partial(self.group.restart, node))
+
+    def wipe_majority(self) -> None:
+        """All servers stop, and most voters lose their volumes. One of those may get a foreign
+        volume. They start long before the others."""
+        if not (self._can_bear_a_loss() and self._is_unanimous()):
+            return
+        group, dice = self.group, self.dice
+        self._stop_all()
+        voters = [group.nodes[sid] for sid in sorted(group.checks.voters)]
+        best = max(voters, key=lambda node: (node.disk.current, node.disk.end()))
+        others = [node for node in voters if node is not best]
+        victims = dice.sample(others, dice.randint(len(voters) // 2 + 1, len(others)))
+        disks = [self._empty(node) for node in victims]
+        stranger = dice.choice(("", "", "with an ID", "without an ID"))
+        if stranger == "with an ID":
+            disks[0] = self._foreign(victims[0])
+            group.after(dice.randint(3000, 8000), partial(self._mend, victims[0], disks[0]))
+        elif stranger:
+            disks[0] = self._unnamed(victims[0])
+        group.count(
+            f"wiped majorities beside a stranger {stranger}" if stranger else "wiped majorities"
+        )
+        for node, disk in zip(victims, disks, strict=True):
+            group.log(node.sid, "loses its volume, as most voters do", None)
+            group.mount(node, disk)
+            group.after(dice.randint(10, 300), partial(group.restart, node))
+        if group.run(dice.choice((0, 1000, 3000)), lambda: group.leader() is not None):
+            group.write(b"meanwhile")
+        for node in group.nodes.values():
+            group.after(dice.randint(10, 500), partial(group.restart, node))
+
     def _foreign(self, node: Node) -> Disk:
         """The volume of another ensemble with the same list, and a lower epoch or a higher one."""
         dice = self.dice
@@ -221,7 +290,8 @@ class Volumes:
 
     def _mend(self, node: Node, wrong: Disk, right: Disk | None = None) -> None:
         group = self.group
-        if node.disk is not wrong:
+        self._return_to_zkd(node)
+        if node.disk is not wrong or not self._is_stranger(node):
             return
         if right is None or right.timeline != group.timeline:
             right = Disk(group.timeline)
@@ -235,8 +305,7 @@ class Volumes:
 
     def remove_strangers(self) -> None:
         for node in self.group.nodes.values():
-            if self._is_stranger(node):
-                self._mend(node, node.disk)
+            self._mend(node, node.disk)
 
     def copy_or_mount_old(self) -> None:
         """An operator takes a snapshot of a volume, or goes back to that snapshot, or both."""
@@ -272,6 +341,7 @@ class Volumes:
 
     def _stop_all(self) -> None:
         for node in self.group.nodes.values():
+            self._return_to_zkd(node)
             node.crash()
 
     def _latecomer(self, but: Node | None = None) -> Node | None:

@@ -24,6 +24,9 @@ from zkd.zab.electing.lists import Served
 from zkd.zab.inputs import Txn
 from zkd.zab.progress import DiskMarks
 
+UNNAMED = -2
+"""The timeline of another ensemble's volume that has no ensemble ID. A snapshot may replace it."""
+
 
 @dataclass
 class Stream:
@@ -33,6 +36,7 @@ class Stream:
     tree: list[Txn]
     log_from: int | None = None
     """The first zxid in the sender's log."""
+    timeline: int = 0
 
 
 @dataclass
@@ -141,6 +145,8 @@ class Disk:
             assert stream.zxid == what.zxid, "another snapshot"
             self.tree, self.tree_zxid = list(stream.tree), stream.zxid
             self.rows = list(what.txns)
+            if self.timeline == UNNAMED:
+                self.timeline = stream.timeline
             self._save(what.accepted, what.current)
             self.trusted = self.sound = True
             self.doubts = None

@@ -20,7 +20,7 @@ from dataclasses import replace
 
 from tests.faults.zab.bodies import reconfiguration
 from tests.faults.zab.checks import Checks
-from tests.faults.zab.disk import Disk
+from tests.faults.zab.disk import UNNAMED, Disk
 from tests.faults.zab.guarantees import Guarantees
 from tests.faults.zab.ledger import Ledger
 from tests.faults.zab.network import Conn, Network
@@ -271,7 +271,8 @@ class Group:
         self.checks.served(node, output)
 
     def halted(self, node: Node, output: o.Halt) -> None:
-        self.checks.demand(False, "history", f"server {node.sid} halts: {output.reason}")
+        is_foreign = node.disk.timeline == UNNAMED
+        self.checks.demand(is_foreign, "history", f"server {node.sid} halts: {output.reason}")
 
     def log(self, sid: int, what: str, of: object) -> None:
         if self.events is not None:

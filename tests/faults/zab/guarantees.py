@@ -4,7 +4,9 @@
                   that is wiped, foreign, or older than a member of every quorum knows
     accused       no intact disk is taken for an old one
     foreign       no transaction of another ensemble is delivered, and no server serves such data
-    strangers     a server does not write to the volume of another ensemble or of an ended timeline
+    empty         no second ensemble is founded while a volume has the data of the first
+    strangers     a server does not write to the volume of another ensemble or of an ended timeline,
+                  except that it replaces a volume without an ID by a snapshot, after `PutAside`
     aside         a server gives up what it knows to be committed only after `PutAside`, unless a
                   later snapshot comes from a server whose log does not reach back to that point
     identity      a timeline has one settled ID, which no other timeline has; in the end every
@@ -22,7 +24,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from tests.faults.zab.bodies import Kind, read_body
-from tests.faults.zab.disk import Order
+from tests.faults.zab.disk import UNNAMED, Order
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
@@ -63,6 +65,13 @@ class Guarantees:
     def served(self, node: Node, output: o.Serving) -> None:
         checks = self.group.checks
         self.delivered(node, node.applied[:1])
+        if output.role is ServerState.LEADING and node.sid in self.group.identifying:
+            first = self._ids.get(self.group.timeline)
+            self._demand(
+                bool(node.applied) or not checks.history or first in (None, node.disk.identity.id),
+                "empty",
+                f"{node.sid} serves an empty tree, although ensemble {first} has data",
+            )
         if output.role is ServerState.LEADING and output.epoch >= max(checks.leaders, default=0):
             told = [txn for txn in checks.history if txn[0] <= checks.told]
             self._demand(
@@ -80,6 +89,9 @@ class Guarantees:
     def writes(self, node: Node, order: Order) -> None:
         """An order goes to the disk."""
         what = order.what
+        if node.disk.timeline == UNNAMED:
+            self._writes_to_unnamed(node, order)
+            return
         if node.disk.timeline != self.group.timeline:
             name = type(what).__name__
             self._demand(False, "strangers", f"{node.sid} takes part with alien data: {name}")
@@ -97,6 +109,18 @@ class Guarantees:
                 self.group.count("committed data replaced beyond the leader's log")
             self._put_aside.discard((node.sid, node.delivered))
 
+    def _writes_to_unnamed(self, node: Node, order: Order) -> None:
+        assert node.peer is not None
+        what, name = order.what, type(order.what).__name__
+        if isinstance(what, o.InstallSnapshot):
+            self.group.count("foreign data replaced")
+            if node.sid in self.group.identifying:
+                self._replaces(node, kept=False)
+                self._put_aside.discard((node.sid, node.delivered))
+        elif isinstance(what, o.Append | o.Truncate):
+            is_replaced = node.peer.state.installing is not None
+            self._demand(is_replaced, "strangers", f"{node.sid} goes on with alien data: {name}")
+
     def _replaces(self, node: Node, *, kept: bool) -> None:
         """`kept`: the last transaction that the server has delivered stays."""
         if not kept:
@@ -111,7 +135,7 @@ class Guarantees:
         """A leader that was just upgraded has no ID, and cannot be told from a foreign volume."""
         upgraded = "ensemble ID" in reason and self.group.counts["upgrades"] > 0
         what = f"{node.sid} puts data aside, and no volume was rolled back"
-        self._demand(upgraded, "history", what)
+        self._demand(upgraded or node.disk.timeline == UNNAMED, "history", what)
         self.group.count("put aside")
         self._put_aside.add((node.sid, node.delivered))
 
@@ -130,6 +154,7 @@ class Guarantees:
         timeline, new = node.disk.timeline, identity.known
         before = node.disk.identity.known
         self._demand(before in ("", new), "identity", f"{node.sid} gives up its ID {before}")
+        self._demand(timeline != UNNAMED, "strangers", f"{node.sid} gives alien data an ID")
         if new and timeline == self.group.timeline:
             first = self._ids.setdefault(timeline, new)
             self._demand(first == new, "identity", f"{node.sid} settles {new}, another one {first}")

@@ -110,7 +110,7 @@ class Hand:
             for sid in others:
                 says = ServerState.LEADING if sid == leader else ServerState.FOLLOWING
                 if own.searching:
-                    outputs += self.feed(i.Notified(sid, Notification(says, leader, 0, 9, 0)))
+                    outputs += self.feed(i.Notified(sid, Notification(says, leader, 0, 9, 1)))
             return outputs
         state = self.peer.state
         for sid in others:

@@ -447,7 +447,7 @@ class Node:
             return
         zxid = self.disk.tree_zxid
         self._packets(conn, [(Kind.SNAP, zxid, None, None)])
-        stream = Stream(zxid, list(self.disk.tree), self.disk.first())
+        stream = Stream(zxid, list(self.disk.tree), self.disk.first(), self.disk.timeline)
         when = self.group.network.send(self, conn, stream)
         self._events.insert(0, i.SnapshotStarted(conn, zxid))
         self.feed()

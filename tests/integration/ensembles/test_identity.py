@@ -13,12 +13,14 @@ import pytest
 from tests.harness import wire
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
+from tests.harness.errors import assert_error
 from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import timelines
 from zkd.storage import identity
+from zkd.storage.treefile.reader import TreeReader
 from zkd.telemetry.status.reasons import REASON, reasons_in
 from zkd.testing.throwaway import Server
 
@@ -138,6 +140,30 @@ def test_a_voter_whose_loss_was_accepted_votes():
         assert "/witnessed" in seen(two.port)
 
 
+def test_a_wiped_majority_waits_for_the_member_with_the_data():
+    with Ensemble(3) as ensemble:
+        one, two, three = ensemble.servers.values()
+        create(three, "/precious")
+        for server in (one, two, three):
+            server.stop()
+        wipe(one, 1), wipe(two, 2)
+        one.log.write_text("")
+        ensemble.start(1, 2)
+        until(lambda: re.search("member.waits .*server 3.*ensemble.join", one.log.read_text()))
+        for server in (one, two):
+            says(server, "no_leader", "Start server 3", "ensemble.join=false")
+        ensemble.start(3)
+        ensemble.all_serve()
+        assert all("/precious" in seen(server.port) for server in (one, two, three))
+
+
+def test_one_key_founds_an_ensemble_without_the_absent_voter():
+    with Ensemble(3, started=False) as ensemble:
+        ensemble.put(1, **{"ensemble.join": "false"})
+        ensemble.start(1, 2)
+        ensemble.all_serve()
+
+
 def test_a_majority_that_is_told_to_join_waits_for_the_data():
     with Ensemble(3, started=False, **{"ensemble.join": "true"}) as ensemble:
         one, two, three = ensemble.servers.values()
@@ -184,7 +210,87 @@ def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():
         until(lambda: {mode(one.port), mode(two.port)} == {"leader", "follower"})
         assert {"/new", "/foreign"} & set(seen(one.port)) == {"/new"}
         until(lambda: "member.other_ensemble sid=3" in one.log.read_text())
+        until(lambda: "member.other_ensemble sid=1" in three.log.read_text())
         assert three.log.read_text().count("member.other_ensemble sid=1") == 1
+        sizes = [f"server {sid} has {count} znodes, the oldest" for sid, count in ((1, 7), (3, 6))]
+        says(three, "other_ensemble", *sizes)
+        (line,) = [line for line in one.log.read_text().splitlines() if "other_ensemble" in line]
+        assert all(size in line for size in sizes)
+
+
+def foreign_volume(ensemble, kind, tmp_path):
+    """Give server 3 another ensemble's data, without an ID and with a higher epoch."""
+    with Ensemble(1, standaloneEnabled="false") as other:
+        source = other.servers[1]
+        for _ in range(4):
+            source.restart()
+            other.all_serve()
+        create(source, "/foreign")
+        source.stop()
+        zkd("export", tmp_path, "-s", config_of(source), "--myid", 3)
+    stranger = ensemble.put(3, kind)
+    if kind == "A":
+        shutil.copytree(tmp_path / "version-2", stranger.data_dir / "version-2")
+    else:
+        zkd("import", tmp_path / "version-2", "-s", config_of(stranger), "--accept-log-end")
+
+
+def is_unanimous(server):
+    return identity.read(server.data_dir).unanimous
+
+
+@pytest.mark.parametrize("kind", ["A", ""], ids=["Apache ZooKeeper", "imported"])
+def test_a_stranger_without_an_id_wins_no_election(kind, tmp_path):
+    with Ensemble(3) as ensemble:
+        one, two, _ = ensemble.servers.values()
+        until(lambda: all(map(is_unanimous, ensemble.servers.values())))
+        create(one, "/own")
+        for server in ensemble.servers.values():
+            server.stop()
+        foreign_volume(ensemble, kind, tmp_path)
+        ensemble.start(1, 3)
+        says(one, "other_ensemble", "server 3", "server 1 has 6 znodes")
+        ensemble.start(2)
+        ensemble.serving(1, 2)
+        for server in (one, two):
+            assert {"/own", "/foreign"} & set(seen(server.port)) == {"/own"}
+
+
+def test_data_that_a_stranger_replaces_during_a_migration_is_put_aside(tmp_path):
+    """While server 3 runs Apache ZooKeeper, its volume cannot be told from a foreign one."""
+    with Ensemble("ZZA") as ensemble:
+        one, two, three = ensemble.servers.values()
+        three.stop()
+        ensemble.all_serve()
+        create(one, "/own")
+        one.stop(), two.stop()
+        foreign_volume(ensemble, "A", tmp_path)
+        ensemble.start(1, 3)
+        ensemble.all_serve()
+        (copy,) = one.data_dir.glob("rescued-*/snapshot.*.zkd")
+        with closing(TreeReader(copy)) as tree:
+            assert tree.node("/own") is not None
+
+
+def test_a_member_without_server_lines_refuses_to_serve_alone(tmp_path):
+    with Ensemble(3) as ensemble:
+        three = ensemble.servers[3]
+        (own,) = ids(ensemble)
+        create(three, "/app")
+        three.stop()
+        settings = {"dataDir": three.data_dir, "clientPort": three.port}
+        config = write_config(tmp_path / "zoo.cfg", settings | {"clientPortAddress": three.host})
+        assert_error(
+            zkd("serve", config, status=2), "server_lines_missing", "1, 2, 3", "ensemble fork"
+        )
+        assert (
+            "server_lines_missing"
+            in zkd_process("config", "check", config, "--json", status=None).stdout
+        )
+        ensemble.start(3)
+        ensemble.all_serve()
+        assert ids(ensemble) == {own}
+        assert "/app" in seen(three.port)
 
 
 @pytest.mark.parametrize("named", [True, False], ids=["with an ID", "of an earlier release"])
@@ -281,6 +387,7 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
         with closing(Server()) as alone:
             one.stop()
             copy_data(one.data_dir, alone.data_dir)
+            (alone.data_dir / "myid").unlink()
             alone.start()
             create(alone, "/test")
             assert identity.read(alone.data_dir).copy_of == (original,)
@@ -316,6 +423,7 @@ def test_a_member_that_starts_standalone_keeps_its_latest_history():
         create(one, "/later")
         one.stop()
         copy_data(one.data_dir, alone.data_dir)
+        (alone.data_dir / "myid").unlink()
         (before,) = timelines(FolderStore(alone.data_dir / "history"))
         assert before.end() < zxid
         alone.start()
@@ -323,7 +431,7 @@ def test_a_member_that_starts_standalone_keeps_its_latest_history():
         assert found[before.name].restorable()[-1].last > zxid
 
 
-def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
+def test_a_standalone_server_keeps_its_data_if_two_empty_servers_start_first():
     with Server() as alone, Ensemble(0, ready=False) as grown:
         create(alone, "/app")
         alone.stop()
@@ -332,13 +440,7 @@ def test_a_standalone_server_keeps_its_data_if_two_empty_servers_elect_first():
         one = grown.servers[1]
         copy_data(alone.data_dir, one.data_dir)
         grown.start(2, 3)
-        grown.all_serve()
+        until(lambda: "member.waits" in grown.servers[3].log.read_text())
         grown.start(1)
-        says(one, "other_ensemble", "--empty")
-        for sid in (2, 3):
-            grown.servers[sid].stop()
-        for sid in (2, 3):
-            zkd("init", config_of(grown.servers[sid]), "--myid", sid, "--empty")
-            grown.start(sid)
         grown.all_serve()
         assert all("/app" in seen(server.port) for server in grown.servers.values())

@@ -191,7 +191,6 @@ def test_debians_package_migrates_and_rolls_back_as_the_page_says(hosts: Hosts) 
         for host in leader_last(hosts):
             type_page(host, "Read the plan", "Switch")
         assert kinds(hosts) == "ZZZ"
-        everywhere(hosts.values(), "grep -x ensemble.join=true /etc/zkd/zoo.cfg")
         everywhere(hosts.values(), "systemctl restart zookeeper; ! pgrep -x java")
         for host in leader_last(hosts):
             type_page(host, "Roll back")

@@ -16,7 +16,7 @@ from tests.project.installs.kubelet import Kubelet
 
 pytestmark = pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm")
 NEVER_S = 30
-"""Several times what two empty servers without ensemble.join need to elect a leader."""
+"""Several times what empty servers need to elect a leader."""
 
 
 @pytest.mark.parametrize("mesh", [False, True], ids=["direct", "proxy"])

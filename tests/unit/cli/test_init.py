@@ -73,7 +73,8 @@ def test_a_folder_with_data_is_refused(
     data = config.parent / "data"
     data.mkdir()
     (data / name).touch()
-    assert cli.main(["init", str(config), "--myid", "1"]) == 2
+    with_observers(config)
+    assert cli.main(["init", str(config), "--myid", "2"]) == 2
     assert_error(capsys.readouterr().err, "apache_data" if name == "version-2" else "data_outvoted")
     assert (data / name).exists()
     assert not (data / "myid").exists()
@@ -103,28 +104,11 @@ def test_a_server_with_data_gets_only_its_id(
     assert found == {"tree-1.db": "precious", "myid": "1\n"}
 
 
-@pytest.mark.parametrize(("sid", "others"), [(1, "2, 3"), (3, "1, 2")])
-def test_data_gets_no_id_beside_new_voters_that_are_a_quorum(
-    config: Path, data: Path, sid: int, others: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert cli.main(["init", str(config), "--myid", str(sid)]) == 2
-    said = capsys.readouterr().err
-    assert_error(said, "data_outvoted", others)
-    assert "ensemble.join=true" in said
-    assert not (data / "myid").exists()
-    config.write_text(f"{config.read_text()}ensemble.join=true\n")
-    assert cli.main(["init", str(config), "--myid", str(sid)]) == 0
-    assert (data / "myid").read_text() == f"{sid}\n"
-
-
-def test_a_standalone_server_that_has_its_id_is_judged_alike(
-    config: Path, data: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    (data / "myid").write_text("1\n")
-    assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert_error(capsys.readouterr().err, "data_outvoted")
-    with_observers(config)
-    assert cli.main(["init", str(config), "--myid", "1"]) == 0
+@pytest.mark.parametrize("sid", [1, 3])
+def test_data_gets_its_id_beside_new_voters_that_are_a_quorum(config, data, sid):
+    for _ in range(2):
+        assert cli.main(["init", str(config), "--myid", str(sid)]) == 0
+        assert (data / "myid").read_text() == f"{sid}\n"
 
 
 def test_data_gets_no_id_as_an_observer(config: Path, data: Path) -> None:

@@ -38,8 +38,8 @@ from zkd.zab.electing.votes import NOBODY, Notification, Vote
 from zkd.zab.outputs import ConnectAll, Notify
 from zkd.zab.settings import ElectionSettings
 
-BRIEF, FINALIZE, POLL, FOUNDING = 20, 150, 200, 1000
-SETTINGS = ElectionSettings(POLL, 60_000, FINALIZE, BRIEF, True, FOUNDING)
+BRIEF, FINALIZE, POLL = 20, 150, 200
+SETTINGS = ElectionSettings(POLL, 60_000, FINALIZE, BRIEF, True)
 PLAIN = replace(SETTINGS, brief_ms=None)
 JOINS = replace(SETTINGS, joins=True)
 SEVEN, OBSERVED = members(range(1, 8)), members((2, 3, 4, 5, 6), (1,))
@@ -274,16 +274,17 @@ def test_only_an_empty_voter_waits_for_absent_ones(server):
     assert sent(voter.hear(2, vote(2), None)) == voter.to_all(2, 1)
 
 
-def test_absent_voters_are_those_of_the_candidates_member_lists():
+def test_absent_voters_are_those_of_the_candidates_member_lists_and_the_own():
     voter = Voting(**EMPTY)
     voter.hear(2, vote(2), config=text_with(THREE, [Served(members((1, 2, 4)), 1)]))
-    assert voter.election.awaited() == {4}
+    assert voter.election.awaited() == {3, 4}
 
 
 @pytest.mark.parametrize(("candidate", "awaited"), [(2, set()), (4, {4, 5})])
 def test_an_unheard_candidate_may_have_served_by_any_member_list(candidate, awaited):
-    voter = Voting(FIVE, lists=[Served(THREE, 1)], **EMPTY)
-    voter.hear(2, vote(candidate)), voter.hear(3, vote(candidate))
+    voter = Voting(THREE, lists=[Served(FIVE, 1)], **EMPTY)
+    voter.hear(2, vote(candidate), config=text_with(THREE, [Served(members((1, 2)), 1)]))
+    voter.hear(3, vote(candidate))
     assert voter.election.awaited() == awaited
 
 
@@ -310,35 +311,6 @@ def test_no_ensemble_is_founded_beside_one_with_data(server, theirs, config, fou
     if not founds:
         voter.poll()
         assert voter.election.favorite == (None if server else 2), "the sign lasts for one poll"
-
-
-@pytest.mark.parametrize(
-    ("server", "theirs", "voters", "decides_at"),
-    [
-        (EMPTY, looking(2, 0, 2), (2, 3), FOUNDING),
-        (EMPTY, looking(2, 0, 2), (2, 3, 4, 5), 100 + FINALIZE),
-        (EMPTY | {"empty": False}, looking(2, 0, 2), (2, 3), 100 + FINALIZE),
-        (EMPTY, looking(2, 5, 2), (2, 3), 100 + FINALIZE),
-        (EMPTY, looking(2, 0, 2, 1), (2, 3, 4), 100 + FINALIZE),
-    ],
-)
-def test_founding_waits_for_all_voters_for_a_time_after_the_start(
-    server, theirs, voters, decides_at
-):
-    voter = Voting(FIVE, **server)
-    voter.now = 100
-    voter.start()
-    for sid in voters:
-        voter.hear(sid, theirs)
-    while voter.election.deadline_ms < decides_at:
-        assert (voter.poll(), voter.wait) == ([], FINALIZE)
-    assert (decided(voter.poll()), voter.now) == ((2, FOLLOWING), decides_at)
-
-
-def test_founding_ends_with_any_voters_later_round():
-    voter = Voting(**EMPTY)
-    voter.hear(2, looking(3), None), voter.hear(2, looking(2, 0, 2), None)
-    assert (voter.election.round, voter.election.favorite) == (2, 2)
 
 
 @pytest.mark.parametrize(("founder", "favorite"), [(None, None), (2, 2), (4, None)])

@@ -323,16 +323,11 @@ def test_empty_voters_do_not_elect_each_other_beside_one_with_data():
     assert not of(hand.tick(200), o.RoleChanged)
 
 
-@pytest.mark.parametrize(
-    ("zxid", "identity", "config"),
-    [
-        (5, OURS, ""),
-        (z("1:5"), OURS, text_with(membership(3), [Served(membership(1), 1)])),
-    ],
-    ids=["standalone", "grown"],
-)
-def test_an_empty_voter_votes_at_once_where_no_absent_voter_can_have_more(zxid, identity, config):
-    assert proposed(says(Hand(2, identity=NONE), 1, 1, zxid, identity, config=config)) == {1}
+def test_an_empty_voter_awaits_the_absent_voter_beside_data_of_a_smaller_ensemble():
+    hand = Hand(2, identity=NONE)
+    alone = text_with(membership(3), [Served(membership(1), 1)])
+    assert not proposed(says(hand, 1, 1, z("1:5"), OURS, config=alone))
+    assert proposed(says(hand, 3, 3, 0, NONE)) == {1}
 
 
 @pytest.mark.parametrize(
@@ -402,26 +397,3 @@ def test_a_leader_without_identities_replaces_foreign_data_together_with_their_i
     hand.feed(i.SnapshotReceived(z("2:7")))
     outputs = hand.packets(1, new_leader(2))
     assert (len(of(outputs, o.PutAside)), saved(outputs)) == (is_foreign, [NONE] * is_foreign)
-
-
-@pytest.mark.parametrize(("heard", "waits"), [((2,), True), ((1, 2), False)])
-def test_empty_servers_wait_a_moment_for_a_voter_that_may_have_data(heard, waits):
-    settings = replace(SETTINGS, election=replace(SETTINGS.election, founding_ms=2000))
-    hand = Hand(3, identity=NONE, settings=settings)
-    for sid in heard:
-        says(hand, sid, 3, 0, NONE)
-    assert bool(of(hand.tick(200), o.RoleChanged)) is not waits
-    assert bool(of(hand.tick(1800), o.RoleChanged)) is waits
-
-
-def test_an_empty_server_that_waits_joins_the_round_of_a_voter_that_has_given_up():
-    """Server 2 started earlier, so it tried to follow earlier, and found the port closed."""
-    settings = replace(SETTINGS, election=replace(SETTINGS.election, founding_ms=2000))
-    hand = Hand(3, identity=NONE, settings=settings)
-    says(hand, 2, 3, 0, NONE)
-    hand.tick(200)
-    later = hand.peer.election.round + 1
-    outputs = hand.feed(i.Notified(2, Notification(LOOKING, 2, 0, later, 0, "", identity=NONE)))
-    answers = [one.notification for one in of(outputs, o.Notify)]
-    assert {(one.leader, one.round) for one in answers} == {(3, later)}
-    assert not of(hand.tick(1800), o.RoleChanged), "its only supporter has left that round"

@@ -302,7 +302,10 @@ def test_the_best_id_is_proposed_and_is_final_once_a_quorum_has_it(own, theirs, 
     assert leader.until(Phase.ADOPTING) == [o.SaveIdentity(proposed), o.SaveEpochs(2, 2)]
     assert (1, *stated(proposed, OLD + 2)) in leader.until(Phase.SYNCHRONIZATION)
     assert leader.until(Phase.BROADCAST)[:2] == [o.SaveIdentity(final), (1, *stated(final))]
-    assert leader.join(2, identity=NO_ID) == [(2, Kind.UP_TO_DATE, -1)]
+    unanimous = replace(final, unanimous=True)
+    announced = [(sid, *stated(unanimous)) for sid in (1, 2)]
+    joined = leader.join(2, identity=NO_ID)
+    assert joined == [o.SaveIdentity(unanimous), *announced, (2, Kind.UP_TO_DATE, -1)]
 
 
 def test_a_proposed_id_is_not_replaced_by_that_of_a_late_follower():
@@ -337,7 +340,8 @@ def test_an_id_is_not_final_without_a_quorum_of_each_member_list():
 def test_a_leader_says_that_it_has_taken_a_final_id_from_a_follower(own, theirs, shared):
     leader = Leading(followers=(1, 2), identity=own, theirs=theirs)
     assert leader.synchronize(4, 0, identity=FINAL) == [o.SendSnapshot(4)]
-    assert leader.do(leader.role.snapshot_started, 4, OLD + 3)[0] == (4, *stated(FINAL, shared))
+    unanimous = replace(FINAL, unanimous=True)
+    assert leader.do(leader.role.snapshot_started, 4, OLD + 3)[0] == (4, *stated(unanimous, shared))
 
 
 @pytest.mark.parametrize("sid", [0, 4])

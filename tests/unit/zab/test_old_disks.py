@@ -19,12 +19,14 @@ PATIENT = replace(
 
 
 def serving(observers=0, *, earlier_release=(), settings=PATIENT, **options):
-    group = Group(3, observers, settings=settings, **options)
+    founding = replace(settings, election=replace(settings.election, founds=True))
+    group = Group(3, observers, settings=founding, **options)
     group.identifying = set(group.nodes)
     group.marking = group.identifying.difference(earlier_release)
     group.without = frozenset({"future"})
     group.start(1, 3)
     assert group.run(5000, lambda: group.all_serve(1, 3))
+    group.settings = settings
     group.start(*group.nodes.keys() - {1, 3})
     assert group.run(5000, group.all_serve)
     write(group, b"old")

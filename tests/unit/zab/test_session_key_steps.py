@@ -82,7 +82,9 @@ def test_the_use_begins_when_the_last_member_has_stored_the_key():
     leader.synchronize(2)
     assert leader.key == UNUSED
     expected = [o.SaveSessionKey(USED), sent(1, USED), sent(2, USED)]
-    assert leader.hear(2, (Kind.ACK, NEW))[:3] == expected
+    outputs = leader.hear(2, (Kind.ACK, NEW))
+    first = outputs.index(expected[0])  # the ensemble ID becomes unanimous before
+    assert outputs[first : first + 3] == expected
 
 
 def test_an_older_member_ends_the_use_before_it_serves_and_until_it_is_upgraded():

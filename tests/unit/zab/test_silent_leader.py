@@ -121,18 +121,6 @@ def test_a_voter_that_was_told_by_a_reset_agrees_with_one_that_was_not():
     assert until_next_epoch(group, 1, 2) < 2 * SOON_MS
 
 
-@pytest.mark.parametrize("later_ms", range(400, 1000, 45))
-def test_a_candidate_notices_that_its_supporter_has_given_up(later_ms):
-    """The supporter started earlier, so it decides earlier, and finds no listener."""
-    group = Group(settings=replace(SETTINGS, election=ElectionSettings(founding_ms=4000)))
-    group.identifying, group.beating = {2, 3}, {2: 1000, 3: 1000}
-    group.network.delay_ms = (1, 5)
-    group.start(2)
-    group.run(later_ms)
-    group.start(3)
-    assert group.run(6000, lambda: group.all_serve(2, 3))
-
-
 def test_a_leader_that_its_supporter_could_not_reach_does_not_wait_for_init_limit():
     group = started()
     group.nodes[3].crash()

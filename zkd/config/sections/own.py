@@ -105,10 +105,10 @@ class OwnSettings:
         "ensemble.join",
         kinds.BOOL,
         None,
-        "With true, a member without data waits for the members that have the data, and never "
-        "founds an ensemble. With false, it founds one even with members that have true.",
-        note="Without the key, a majority of empty members founds an ensemble. The key has no "
-        "effect on a member with data, or on a standalone server.",
+        "With false on one voter, empty voters found an ensemble as soon as they are a quorum. "
+        "With true, a voter founds no empty ensemble, even if all voters are empty.",
+        note="Without the key, an ensemble is founded when every voter has said that it is empty. "
+        "The key has no effect on a member with data, or on a standalone server.",
         default_text="not set",
     )
     leader_preferred: tuple[int, ...] = own(

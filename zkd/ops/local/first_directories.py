@@ -2,7 +2,7 @@
 
 This is the work of Apache ZooKeeper's zkServer-initialize.sh, except that nothing is ever deleted:
 a directory with a server's data is refused, or its data is moved aside as by `zkd restore`. A
-member that has data and lacks only myid gets that file, unless empty servers could outvote it.
+member that has data and lacks only myid gets that file.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ from zkd.storage.files import (
 from zkd.storage.repair.aside import Folders, put_aside, roll_back
 from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.snapshots.restore import files_of, later_snapshots, locked
-from zkd.zab.quorum import verifier_of
 
 MYID = "myid"
 _DATA = (LOG_NAME, OLD_LOG_NAME, TREES)
@@ -118,8 +117,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Pat
 
 
 def _refuse_outvoted(config: Config) -> None:
-    """Raise OperatorError if voters that have never had this server's data are a quorum. Only
-    `ensemble.join` tells such servers from a new ensemble while this server is down."""
+    """Raise OperatorError unless this server's data would become an ensemble's."""
     if not config.distributed:
         raise OperatorError(
             f"{_HAS_DATA}, and the configuration is for a standalone server, which needs no ID",
@@ -127,17 +125,12 @@ def _refuse_outvoted(config: Config) -> None:
             f"to keep the data in an ensemble, follow {_GROWING}; --empty moves the data aside",
             code="data_exists",
         )
-    kept = remembered.read(config.data_dir)
-    holders = {config.my_id} if kept is None else verifier_of(kept.active).voters
-    quorum = verifier_of(config.membership)
-    new = quorum.voters - holders
-    if quorum.contains_quorum(new) and not config.ensemble_join:
-        names = ("the servers " if len(new) > 1 else "server ") + ", ".join(map(str, sorted(new)))
+    is_observer = config.my_id not in {line.id for line in config.membership.voters()}
+    if is_observer and remembered.read(config.data_dir) is None:
         raise OperatorError(
-            f"{_HAS_DATA}, and {names} could form an empty ensemble without it",
+            f"{_HAS_DATA}, and the voters would found an empty ensemble without this observer",
             str(config.data_dir),
-            "to keep the data, set ensemble.join=true on all servers, and repeat this command "
-            f"({_GROWING}); --empty moves the data aside",
+            f"to keep the data, make this server a voter ({_GROWING}); --empty moves it aside",
             code="data_outvoted",
         )
 

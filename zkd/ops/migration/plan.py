@@ -249,9 +249,6 @@ def _examine(
         db_autocreate=True,
     )  # fmt: skip
     plan.imports = is_alone(config)
-    if not plan.imports:
-        note = "the leader supplies the data"
-        yield from _turn_on(plan.translation, order.overrides, "ensemble.join", note)
 
     def of_units() -> Iterable[Finding]:
         if new.by_systemd:

@@ -161,7 +161,7 @@ def _start_zkd(
     order: MigrationOrder, record: MigrationRecord, config: Config, members: MemberProbe
 ) -> None:
     """Start zkd, wait until it serves, and show the complaints in its log. Raises OperatorError."""
-    # Despite ensemble.join, an empty member votes for any member with data. Without a leader, it
+    # An empty member votes for any member with data. Without a leader, it
     # could elect a member that lacks writes which only the locked-out files have.
     may_start = is_alone(config) or record.new.is_running()
     if not may_start and not wait_until(members.others_carry_on, ELECTION_S):

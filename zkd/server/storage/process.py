@@ -445,6 +445,8 @@ class StorageProcess:
             zxid, rows = message.zxid, message.rows
             if message.put_aside:
                 self._rescue(message.put_aside)
+            elif self._is_of_other_origin():
+                self._rescue("the leader's tree has none of this server's top-level znodes")
             epochs, staged = (message.accepted, message.current), self._staged(message.staged)
             engine.switch_generation(zxid, epochs, rows, message.fuzzy_upto, staged)
             failpoints.hit("member.before-installed")
@@ -457,6 +459,14 @@ class StorageProcess:
         for rows in StagedRows(self.engine.log_dir).take(batches):
             self.child.alive()
             yield rows
+
+    def _is_of_other_origin(self) -> bool:
+        """Whether the leader's snapshot seems to be another ensemble's. A unanimous ensemble ID
+        rules that out. Damaged data cannot be compared, and is known to need the snapshot."""
+        engine = self.engine
+        if engine.must_synchronize or identity.read_or_empty(engine.data_dir).unanimous:
+            return False
+        return engine.is_next_tree_unrelated(self.child.alive)
 
     def _rescue(self, reason: str) -> None:
         """Keep a copy of the data that the leader's snapshot will replace, and log its path."""

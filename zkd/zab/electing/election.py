@@ -5,8 +5,9 @@ No other server depends on an addition, so zkd and Apache ZooKeeper can elect to
     member lists   an operator may edit the lists in the files, so majorities are counted by several
                    lists (`electorate.py`), which the notifications carry
     empty voters   a voter that may have lost its data supports a vote only when no absent voter can
-                   have a better log, and does not found a second ensemble
-    joining voters a voter that was told to join takes part in no new ensemble without a founder
+                   have a better log
+    founding       the first leader needs the word of every voter, or of an operator
+    origins        a candidate whose data may be another ensemble's gets no votes (`origins.py`)
     cut-off voters a voter that reaches some voters but no quorum withdraws as a candidate
     shortcuts      servers that run zkd wait less for each other
 
@@ -24,6 +25,7 @@ from zkd.config.servers import Membership, parse_membership
 from zkd.zab.electing.electorate import Electorate
 from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE, Action, Decided, FastLeaderElection
 from zkd.zab.electing.lists import Served, lists_in
+from zkd.zab.electing.origins import Origins
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote, awaited_voters, same
 from zkd.zab.identities import StatedIdentities
 from zkd.zab.outputs import ConnectAll, Notify
@@ -130,8 +132,7 @@ class Election:
         self.settings = settings or ElectionSettings()
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
         self.identities = StatedIdentities()
-        self._identity = EnsembleIdentity()
-        """The identity of this server's data, as last given to `hear_identity`."""
+        self.origins = Origins(sid, self.electorate, self.identities)
         self._has_strangers = False
         """A voter's notification shows that its data belongs to another ensemble."""
 
@@ -143,8 +144,6 @@ class Election:
 
         self._polls = 0
         """The number of notification timeouts in this election."""
-        self._founds_at_ms: int | None = None
-        """Until this time, electing a leader without data requires having heard every voter."""
         self._ensemble_exists = False
         """This server has no data, and has just heard of a running ensemble with another member
         list. New servers must then not found a second ensemble, even if they are a majority."""
@@ -199,14 +198,16 @@ class Election:
         *,
         candidate: bool = True,
         empty: bool = False,
+        rolled_back: bool = False,
         lost: int | None = None,
     ) -> list[Output]:
         """Look for a leader in a new round. `candidate`: this server may lead. `empty`: it may have
-        lost transactions that it acknowledged. `lost`: its previous leader."""
+        lost transactions that it acknowledged. `rolled_back`: it has lost some. `lost`: its
+        previous leader."""
         self._current_epoch, self._may_lead = current_epoch, candidate
         self._empty, self._lost_leader = empty, lost
-        if self._founds_at_ms is None:
-            self._founds_at_ms = now_ms + self.settings.founding_ms
+        is_intact = candidate and last_zxid != MUST_NOT_VOTE and not (empty or rolled_back)
+        self.origins.begin(empty=empty, intact=is_intact)
         return self._search(last_zxid, now_ms, candidate=candidate)
 
     def _search(self, last_zxid: int, now_ms: int, *, candidate: bool) -> list[Output]:
@@ -232,7 +233,7 @@ class Election:
                 return outputs
         if from_sid in self.electorate.known:
             if fle.searching:
-                outputs += self._before_counting(from_sid, theirs, now_ms)
+                outputs += self._before_counting(from_sid, theirs)
             elif fle.state is ServerState.LEADING and theirs.state is ServerState.LOOKING:
                 assert fle.current_vote is not None
                 moved_on = self.has_left(from_sid, theirs, fle.current_vote)
@@ -241,11 +242,14 @@ class Election:
         fle.check_invariants()
         return outputs
 
-    def _before_counting(self, sid: int, theirs: Notification, now_ms: int) -> list[Action]:
+    def _before_counting(self, sid: int, theirs: Notification) -> list[Action]:
         """Apply zkd's extra rules to a voter's notification before its vote is counted."""
         fle, looking = self.fle, theirs.state is ServerState.LOOKING
         actions: list[Action] = []
         fle.reach(sid)
+        self.origins.hear(sid)
+        if self._is_rejected(fle.proposal):  # a vote cannot be taken back within its round
+            actions += fle.enter_round(max(fle.round + 1, theirs.round), fle.own_vote)
         if self._cut_off and self._reaches_quorum():
             actions += self._stand_again()
         if looking and theirs.round == fle.round:
@@ -257,16 +261,13 @@ class Election:
             # in its own round.
             actions += fle.enter_round(theirs.round, fle.own_vote)
         elif fle.finalizing and theirs.leader in self.electorate.known:
-            self._hear_while_finalizing(sid, theirs, now_ms)
+            self._hear_while_finalizing(sid, theirs)
         return actions
 
     def tick(self, now_ms: int, delivered: bool) -> list[Output]:
         """Handle the timeout if it is due. `delivered`: some queue of notifications is empty."""
         fle = self.fle
         if fle.deadline_ms is None or now_ms < fle.deadline_ms:
-            return []
-        if fle.finalizing and self._is_early_to_found(now_ms):
-            fle.deadline_ms = now_ms + self.settings.finalize_ms
             return []
         outputs: list[Output] = [*fle.time_out(now_ms, delivered)]
         if not fle.searching:
@@ -275,6 +276,8 @@ class Election:
         self._ensemble_exists = False
         self._answers.clear()
         supporters = fle.supporters()
+        if self.origins.gives_up():  # a new round makes the ignored voters repeat their votes
+            outputs += fle.enter_round(fle.round + 1, fle.own_vote)
         if self._becomes_cut_off():
             outputs += self._stand_down(now_ms)
         if self._may_lead and not self._cut_off and self._is_to_change_candidature():
@@ -291,7 +294,7 @@ class Election:
         """Record the ensemble identity in a notification. Returns the servers known to belong to an
         ensemble other than `own`. Call this before `received`."""
         electorate = self.electorate
-        self._identity = own
+        self.origins.own = own
         self.identities.hear(from_sid, theirs)
         strangers = self.identities.strangers(own)
         self.identities.keep(electorate.known | frozenset(electorate.committed.servers))
@@ -332,6 +335,9 @@ class Election:
             # The vote is for this server as it was before it lost or dropped part of its log, or
             # withdrew. Within the round that vote would spread and win, so begin the next round.
             return fle.enter_round(theirs.round + 1, own)
+        if self._is_rejected(theirs.vote()):
+            fle.votes.pop(sid, None)
+            return fle.enter_round(theirs.round, own) if theirs.round > fle.round else []
         if self._empty and self.sid in self.electorate.voters:
             return self._count_as_empty(sid, theirs)
         return None
@@ -339,13 +345,15 @@ class Election:
     def may_elect(self, proposal: Vote) -> bool:
         """Whether `proposal` may win. Servers without data must not outvote one that has data."""
         has_data = self._empty and self.identities.has_data(self.electorate.voters)
-        if _is_blank(proposal) and (has_data or self._ensemble_exists or self.lacks_founder()):
+        if _is_blank(proposal) and (has_data or self._ensemble_exists):
+            return False
+        if not (self._may_found(proposal) and self.origins.admits(proposal.leader)):
             return False
         return not self._empty or self._best_vote() == proposal
 
     def may_follow(self, vote: Vote) -> bool:
-        """Whether to accept the others' result. A new ensemble's is blank until it has an epoch."""
-        return not (_is_blank(vote) and self.lacks_founder())
+        """Whether to accept the others' result. A new ensemble's has no epoch until it serves."""
+        return self._may_found(vote) and not self.origins.refuses_leader(vote.leader)
 
     def trusts_leader(self, sid: int) -> bool:
         """Whether to follow `sid` without seeing its quorum, as this voter reaches no quorum."""
@@ -429,7 +437,7 @@ class Election:
     def _belongs(self, sid: int, theirs: EnsembleIdentity | None, newer: Membership) -> bool:
         """Whether server `sid`, which states the identity `theirs` and the configuration `newer`,
         belongs to this ensemble. The reasons: docs/development/zab.md, "A missed reconfig"."""
-        own, settings = self._identity, self.settings
+        own, settings = self.origins.own, self.settings
         if sid in self.electorate.voters:
             return True
         if not (settings.trusts_new_members and sid in newer.servers and self.sid in newer.servers):
@@ -480,7 +488,8 @@ class Election:
     def _best_vote(self) -> Vote:
         best = self.fle.proposal
         for vote in self.fle.votes.values():
-            if vote.state is ServerState.LOOKING and self.electorate.is_better(vote, best):
+            counts = vote.state is ServerState.LOOKING and not self._is_rejected(vote)
+            if counts and self.electorate.is_better(vote, best):
                 best = vote
         return best
 
@@ -492,11 +501,44 @@ class Election:
         present = {sid for sid in votes if votes[sid].state is ServerState.LOOKING}
         empty = {sid for sid in present if votes[sid].peer_epoch == 0}
         lists = self.electorate.served_by(best.leader, heard=best.leader in present)
-        return awaited_voters(lists, present, empty)
+        # A foreign candidate has its own lists, and only the IDs of the other voters expose it.
+        heard = self.identities.heard() | {self.sid}
+        unheard = awaited_voters([self.electorate.verifier], heard, empty)
+        return awaited_voters(lists, present, empty) | unheard
+
+    def _is_rejected(self, vote: Vote) -> bool:
+        return not _is_blank(vote) and self.origins.rejects(vote.leader)
+
+    # ---- founding
+
+    def _may_found(self, vote: Vote) -> bool:
+        """Whether `vote` may win, if it is for the first leader of a new ensemble."""
+        if vote.peer_epoch != 0:
+            return True
+        if _is_blank(vote) and (self.lacks_founder() or self.observers_with_data()):
+            return False
+        return not self.awaited_to_found()
+
+    def _has_founder(self) -> bool:
+        """Whether an operator has ordered a new ensemble, on this server or on another voter."""
+        return self.settings.founds or self.identities.has_founder(self.electorate.voters)
+
+    def awaited_to_found(self) -> frozenset[int]:
+        """The voters that must say that they belong to no ensemble, before this one founds one."""
+        if not self._empty or self._has_founder():
+            return frozenset()
+        others = self.electorate.voters - {self.sid}
+        return others - self.identities.without_epoch(others)
+
+    def observers_with_data(self) -> frozenset[int]:
+        """The observers that keep this empty server from founding, as they have an ensemble."""
+        if not self._empty or self._has_founder():
+            return frozenset()
+        return self.identities.with_final_id(self.electorate.verifier.observers)
 
     def lacks_founder(self) -> bool:
-        """Whether this server was told to join, and has heard no voter that was told to found."""
-        return self.settings.joins and not self.identities.has_founder(self.electorate.voters)
+        """Whether this server has `ensemble.join=true`, and has heard no voter that has false."""
+        return self.settings.joins and not self._has_founder()
 
     def _notice_ensemble(self, sid: int, theirs: Notification) -> None:
         """If this server has no data and `sid` serves under a different member list, record that an
@@ -506,14 +548,6 @@ class Election:
         if empty and settled and self.electorate.unlike(sid):
             self._ensemble_exists = True
             self.fle.recount()
-
-    def _is_early_to_found(self, now_ms: int) -> bool:
-        """Whether to delay electing a leader without data, because a voter has not been heard yet.
-        When servers start together, the one with data tends to start last."""
-        founds = self._empty and _is_blank(self.fle.proposal)
-        early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
-        others = self.electorate.voters - {self.sid}
-        return founds and early and not self.identities.has_heard(others)
 
     # ---- cut-off voters
 
@@ -567,7 +601,7 @@ class Election:
         self._greeted.add(sid)
         return [self.fle.send_proposal(sid)]
 
-    def _hear_while_finalizing(self, sid: int, theirs: Notification, now_ms: int) -> None:
+    def _hear_while_finalizing(self, sid: int, theirs: Notification) -> None:
         """Handle a notification during the final wait for a better vote. A late supporter may
         shorten the wait; a voter in a later round has given up, and cancels the decision."""
         fle, shortcuts = self.fle, self.takes_shortcuts(sid)
@@ -575,7 +609,7 @@ class Election:
         if shortcuts and theirs.state is not ServerState.OBSERVING and same(vote, fle.proposal):
             fle.votes[sid] = vote
         left = shortcuts and theirs.state is ServerState.LOOKING
-        if theirs.round > fle.round and (left or self._is_early_to_found(now_ms)):
+        if theirs.round > fle.round and left:
             fle.finalizing = False
 
 

@@ -19,7 +19,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.ensemble_identity import EnsembleIdentity, Extent
 from zkd.zab.quorum import Tracker, Verifier
 from zkd.zab.zxid import LOWEST
 
@@ -72,7 +72,9 @@ class Notification:
     mark: int = 0
     """How far the sender knows the recipient's disk to have got (`progress.py`)."""
     founds: bool = False
-    """The sender was told to found an ensemble."""
+    """The sender has `ensemble.join=false`, so an ensemble may be founded without all voters."""
+    extent: Extent | None = None
+    """The size and the age of the sender's tree, for messages; None if it has not stated them."""
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)

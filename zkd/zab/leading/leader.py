@@ -134,7 +134,7 @@ class Leader:
         self._moved_on: int | None = None
         """A voter that has left for a later election round, and may send no further votes."""
         self._ahead: set[int | None] = set()
-        """The learners with a more recent history. They never count toward this epoch's quorum."""
+        """The learners with a more recent or a foreign history, which cannot confirm the epoch."""
         self._last_invented_sid = 0
         self._adopted_id = False
         """This server lacked the ensemble's final ID when elected, and took it from a learner."""
@@ -260,18 +260,27 @@ class Leader:
             state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
 
     def _settle_identity(self) -> None:
-        """Make the ensemble ID permanent once a quorum stores it, or a learner has it as such."""
-        state, own = self.state, self.state.identity
-        if own is None or own.settled:
+        """Make the ensemble ID permanent once a quorum stores it, or a learner has it as such. It
+        is unanimous from when all voters store it until a follower without IDs is synchronized."""
+        state, before = self.state, self.state.identity
+        if before is None:
             return
-        stored, known = {state.sid}, False
+        stored, known, is_mixed = {state.sid}, False, False
         for handler in self.handlers.values():
-            synced = handler.phase in (HandlerPhase.SYNCED, HandlerPhase.LIVE)
-            if synced and handler.identity is not None and handler.sid is not None:
+            if handler.phase not in (HandlerPhase.SYNCED, HandlerPhase.LIVE) or handler.sid is None:
+                continue
+            if handler.identity is None:
+                is_mixed = is_mixed or not handler.observer
+            else:
                 stored.add(handler.sid)
                 known = known or handler.identity.settled
-        if known or all(verifier.contains_quorum(stored) for verifier in state.verifiers):
-            state.identify(own.named(own.id, settled=True))
+        unanimous = not is_mixed and (before.unanimous or stored >= voters_of(state.verifiers))
+        if before.settled:
+            state.set_unanimous(unanimous)
+        elif known or all(verifier.contains_quorum(stored) for verifier in state.verifiers):
+            final = before.named(before.id, settled=True)
+            state.identify(dataclasses.replace(final, unanimous=unanimous))
+        if state.identity is not before:
             self.learners.announce_identity()
 
     # ---- packets
@@ -405,7 +414,9 @@ class Leader:
         handler.last_zxid = zxid
         handler.empty = handler.empty or current == 0
         handler.check_disk(current)
-        if self.phase is LeaderPhase.EPOCH_ACK and current != -1:
+        if handler.has_foreign_data:  # its log proves nothing, and it waits for a snapshot
+            self._ahead.add(handler.sid)
+        elif self.phase is LeaderPhase.EPOCH_ACK and current != -1:
             if self._is_behind(current, zxid):
                 if self.rolled_back or any(other.empty for other in self.handlers.values()):
                     voter = "a rolled-back" if self.rolled_back else "an empty"
@@ -714,6 +725,7 @@ class Leader:
             if not self.is_quorum(synced | {state.sid}):
                 self.abandon("not enough followers are synced")
                 return
+            self._settle_identity()  # a reconfiguration may have removed the last voter without it
             if state.oracle is not None:  # the oracle may have replaced the follower's answer
                 self._commit()
                 self.broadcast.ask_quorum()

@@ -196,11 +196,22 @@ class LearnerHandler:
                 f"its data belongs to ensemble {theirs}, but this server's data belongs to {own}"
             )
 
+    @property
+    def has_foreign_data(self) -> bool:
+        """Whether the learner has data without the ensemble ID, which every voter has stored. An
+        observer that runs Apache ZooKeeper never has the ID, so nothing follows from that."""
+        own, theirs = self._state.identity, self.identity
+        if own is None or self.last_zxid <= 0 or (theirs is None and self.observer):
+            return False
+        return own.disowns(theirs or EnsembleIdentity())
+
     def check_disk(self, current: int) -> None:
         """Compare the learner's ACKEPOCH with its mark. Apache ZooKeeper and earlier releases do
         not do that themselves."""
         state, sid = self._state, self.sid
         if sid is None or current <= 0 or self.last_zxid == -1 or self.rolled_back is not None:
+            return
+        if self.has_foreign_data:
             return
         reached, mark = position(current, self.last_zxid), state.marks.get(sid, 0)
         if reached < mark:
@@ -223,7 +234,7 @@ class LearnerHandler:
             end,
             processed,
             limits=settings.sync_limits,
-            force_snapshot=settings.force_snapshot,
+            force_snapshot=settings.force_snapshot or self.has_foreign_data,
             across_epochs=self.identity is not None,
         )
 

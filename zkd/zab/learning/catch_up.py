@@ -15,6 +15,7 @@ Source: `Learner.syncWithLeader`; docs/development/quorum-protocol.md 7.
 
 from __future__ import annotations
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import OBSERVER, Membership, parse_membership
 from zkd.zab.electing.lists import Served, lists_in, share_a_server
 from zkd.zab.faults import Diverged, PeerFault
@@ -51,6 +52,9 @@ class CatchUp:
         """The leader has sent its ensemble identity."""
         self._leader_adopted_id = False
         """The leader took the ensemble ID from a learner, so its data may be another ensemble's."""
+        self._postponed: EnsembleIdentity | None = None
+        """The leader's identity, while this server still has foreign data. If it were stored now,
+        a crash would leave the foreign data with the ensemble's ID."""
         self._shared = NO_SHARED_ZXID
         """The last zxid that the leader's log shares with this log; negative if it is unknown."""
 
@@ -102,13 +106,37 @@ class CatchUp:
             )
         if shared == ADOPTED_ID and own is not None and own.settled:
             self._leader_adopted_id = True
+        if self._postponed is not None or self._is_foreign_to(theirs):
+            self._postponed = theirs
+        else:
+            self._adopt(theirs)
+
+    def _is_foreign_to(self, theirs: EnsembleIdentity) -> bool:
+        """Whether a snapshot is to replace data that lacks the ID which all voters have stored."""
+        own, has_data = self._state.identity, self._state.positions.received > 0
+        lacks_id = own is not None and theirs.disowns(own)
+        return lacks_id and has_data and self.snapshot is not None
+
+    def _adopt(self, theirs: EnsembleIdentity) -> None:
         self._state.identify(theirs)
+        self._state.set_unanimous(theirs.unanimous)
+
+    def persisted(self) -> None:
+        """Store a postponed identity, because the leader's history is durable here."""
+        if self._postponed is not None:
+            self._adopt(self._postponed)
+            self._postponed = None
 
     def new_leader(self, epoch: int, committed: int, data: bytes | None) -> None:
         """Handle NEWLEADER: store the history and the epoch. `committed`: the last COMMIT."""
         state, snapshot = self._state, self.snapshot
         lists = self._take_configuration(data) if data else ()
-        if snapshot is not None and self._is_newcomer():
+        if not self.identified:
+            state.set_unanimous(False)
+        if self._postponed is not None:
+            reason = f"the data lacks the ensemble ID {self._postponed}, which all voters have"
+            state.out.append(PutAside(state.positions.received, reason))
+        elif snapshot is not None and self._is_newcomer():
             self._put_aside(
                 f"the data belongs to ensemble {state.identity}, but the leader does not support "
                 "ensemble IDs"

@@ -296,6 +296,7 @@ class Learner:
         elif self.phase is LearnerPhase.PERSISTING and state.current == self.epoch:
             if state.positions.logged < self._history_end:
                 raise DriverFault("epochs were saved before what was appended")
+            self.catch_up.persisted()
             self._send((Kind.ACK, start_of(self.epoch), None, None))
             self._enter(LearnerPhase.WAITING)
 

@@ -110,7 +110,7 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     follows, looks = (o.RoleChanged(ServerState.FOLLOWING, 3), o.RoleChanged(ServerState.LOOKING))
     assert not refusal.role_changed(follows)
     for now in (0, 1000, 2000):
-        refusal.report(below, now)
+        refusal.report(below, now, "")
         assert refusal.role_changed(looks)
         assert refusal.role_changed(follows)
         assert not refusal.repeats, "what happens now is not known yet"
@@ -120,7 +120,7 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     assert not refusal.role_changed(looks), "for another reason"
     assert refusal.reason.code == ""
     for now in (3000, 4000):
-        refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4), now)
+        refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4), now, "")
     assert "zkd leader move" in refusal.reason.text
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
@@ -131,7 +131,7 @@ def test_deposed_leaders_cause_no_error_and_no_advice_to_empty_the_server(
 ) -> None:
     conflict = server.peer.lifecycle.conflict
     for leader, now in ((3, 0.0), (3, 0.01), (2, 1000.0)):
-        conflict.report(o.LeaderBelow(leader, 4, accepted=5, current=5), now)
+        conflict.report(o.LeaderBelow(leader, 4, accepted=5, current=5), now, "")
         assert conflict.reason.code == "epoch_conflict"
         assert_facts(conflict.reason.text, "epoch 5", f"server {leader}", "epoch 4")
         assert "--empty" not in conflict.reason.text
@@ -170,7 +170,7 @@ def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> 
     assert server.peer.driver.core is not None
 
 
-@pytest.mark.parametrize("doubt", ["", "differs", "outvoted", "halted"])
+@pytest.mark.parametrize("doubt", ["", "differs", "outvoted", "halted", "empty"])
 def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
     tmp_path: Path, doubt: str
 ) -> None:
@@ -178,9 +178,10 @@ def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
     server.launches(storage=3)
     if doubt == "differs":
         server.peer.lifecycle.divergence.doubts = 3
-    elif doubt:
+    elif doubt in ("outvoted", "halted"):
         server.peer.lifecycle._halted(o.Halt("a reason", log_is_good=doubt == "outvoted"))
-    server.hears(opened(1))
+    epoch = 0 if doubt == "empty" else 1
+    server.hears(opened(1)._replace(accepted=epoch, current=epoch))
     server.loop.run()
     server.peer.lifecycle._perhaps_read_only(monotonic() + 60)
     assert server.asked()["serving"] == (not doubt)

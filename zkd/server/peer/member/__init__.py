@@ -10,7 +10,7 @@ The Zab core (`zkd/zab`) decides who leads and what is committed, and does no I/
     network      executes its outputs for other servers: links, connector, ports, transfers
     service      runs the role (leader, learner, read_only), and delivers commits to front-ends
     sessions     tracks the owners of sessions; with claims and local_clients
-    status       answers operators; with hindrances, joining, lag and metrics
+    status       answers operators; with hindrances, extent, joining, lag and metrics
     rooms        tells the leader how far the tree may grow on each member
     clickhouse   decides whether ClickHouse Keeper's operations are offered
 

@@ -4,12 +4,14 @@ epoch conflict, or a stalled disk. Each cause is logged once, and shown in the s
 from __future__ import annotations
 
 from collections.abc import Iterable
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration
+from zkd.server.peer.member.extent import describe
 from zkd.storage import identity
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
@@ -23,10 +25,15 @@ if TYPE_CHECKING:
     from zkd.zab.outputs import LeaderBelow, RoleChanged, SaveIdentity, Stranger
     from zkd.zab.peer import QuorumPeer
 
+OTHER_ENSEMBLE: Final = "other_ensemble"
 REPORTED_MAX: Final = 100
 """The most servers of other ensembles that are logged, since any host can pose as one."""
 REPORT_AFTER_S: Final = 3.0
 """How long an election waits for absent servers before a warning is logged."""
+_EMPTY_THE_WRONG_ONE: Final = (
+    "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, and "
+    "start it"
+)
 SLOW_DISK_MS: Final = 5000
 """How long a commit waits for the disk before the status says so, whatever syncLimit is."""
 
@@ -39,6 +46,8 @@ class IdentityKeeper:
         self._config = config
         self._log = log
         self._strangers: set[tuple[int, str, str]] = set()
+        self._unreported: list[tuple[Stranger, float]] = []
+        """The servers of other ensembles that are still to be logged, each with the latest time."""
         self._identity: EnsembleIdentity | None = None
         self._wait = NO_REASON
         self._report_at: float | None = None
@@ -63,22 +72,39 @@ class IdentityKeeper:
         self._log.info("member.identity", ensemble=stored.id, settled=stored.settled)
 
     def stranger(self, output: Stranger) -> None:
-        """Log a server whose data belongs to another ensemble, once for each server."""
+        """Have `watch` log a server of another ensemble, once for each server."""
         key = (output.sid, output.theirs.id, output.ours.id)
         if key not in self._strangers and len(self._strangers) < REPORTED_MAX:
             self._strangers.add(key)
+            self._unreported.append((output, monotonic() + REPORT_AFTER_S))
+
+    def _report_strangers(self, core: QuorumPeer, now: float) -> None:
+        """Log the new strangers. Each waits a moment until both sides have loaded their trees."""
+        unreported, self._unreported = self._unreported, []
+        for output, latest in unreported:
+            theirs = core.election.identities.extent_of(output.sid)
+            if now < latest and (theirs is None or core.extent is None):
+                self._unreported.append((output, latest))
+                continue
             self._log.error(
                 "member.other_ensemble",
                 sid=output.sid,
                 theirs=str(output.theirs),
                 ours=str(output.ours),
+                trees=describe(core, [output.sid]),
                 mend=_remedy(output.sid, output.theirs, output.ours),
             )
 
     def watch(self, core: QuorumPeer | None, now: float) -> None:
-        """Log once when an election has waited REPORT_AFTER_S for absent servers that it needs."""
-        wait = NO_REASON if core is None or core.serving else _waits_for(core)
-        if wait != self._wait:
+        """Log strangers, and an election that has waited REPORT_AFTER_S for absent servers."""
+        wait = NO_REASON
+        if core is not None:
+            self._report_strangers(core, now)
+        if core is not None and not core.serving:
+            wait = _waits_for(core)
+            wait = wait if wait.code else founding_wait(core)
+        # The text about another ensemble has ages, which change all the time.
+        if wait != self._wait and not wait.code == self._wait.code == OTHER_ENSEMBLE:
             self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait.code else None
         elif self._report_at is not None and now >= self._report_at:
             self._report_at = None
@@ -98,19 +124,17 @@ def election_blocker(core: QuorumPeer) -> Reason:
     sid = core.election.identities.successor(own) or min(strangers)
     theirs = strangers[sid]
     return Reason(
-        "other_ensemble",
+        OTHER_ENSEMBLE,
         f"the data of server {core.state.sid} belongs to ensemble {own}, but the data of server "
-        f"{sid} belongs to ensemble {theirs}. To fix it: {_remedy(sid, theirs, own)}",
+        f"{sid} belongs to ensemble {theirs} ({describe(core, [sid])}). To fix it: "
+        f"{_remedy(sid, theirs, own)}",
     )
 
 
 def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
     """Return the advice for two servers whose data belongs to different ensembles. It blames
     neither server, because only the operator knows which data is wanted."""
-    remedy = (
-        "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, "
-        "and start it"
-    )
+    remedy = _EMPTY_THE_WRONG_ONE
     if ours.id in theirs.former:
         remedy += f". Server {sid} was restored or recovered, and this server was not"
         if theirs.id:
@@ -125,6 +149,8 @@ def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
 
 def _waits_for(core: QuorumPeer) -> Reason:
     role = core.role
+    if role is None and (rejected := core.election.origins.rejected()):
+        return _foreign_candidates(core, rejected)
     awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
     old = role.rolled_back if isinstance(role, Leader) else set()
     if role is None and core.state.rolled_back:
@@ -159,6 +185,40 @@ def _waits_for(core: QuorumPeer) -> Reason:
             "server IDs have changed, stop all servers and run `zkd ensemble fork CONFIG` on each",
         )
     return NO_REASON
+
+
+def _foreign_candidates(core: QuorumPeer, rejected: frozenset[int]) -> Reason:
+    voters = core.election.electorate.voters
+    sides = describe(core, (voters & core.election.identities.heard()) - {core.state.sid})
+    return Reason(
+        OTHER_ENSEMBLE,
+        f"this server does not vote for server {_numbers(rejected)}, whose data lacks the ensemble "
+        f"ID of another voter ({sides}). Start all voters. If they elect no leader, "
+        f"{_EMPTY_THE_WRONG_ONE}",
+    )
+
+
+def founding_wait(core: QuorumPeer) -> Reason:
+    """Return why this server founds no ensemble yet, and how to go on; otherwise NO_REASON."""
+    election = core.election
+    if not election.searching or election.fle.proposal.peer_epoch != 0:
+        return NO_REASON
+    order = "run one voter with ensemble.join=false until the ensemble serves"
+    if observers := election.observers_with_data():
+        return Reason(
+            "empty_member",
+            f"observer {_numbers(observers)} has the data of an ensemble, so this server founds no "
+            f"new one ({describe(core, observers)}). To keep that data, restore a snapshot of the "
+            f"observer on a voter. To give it up, {order}",
+        )
+    absent = election.awaited_to_found() - election.identities.heard()
+    if not absent:
+        return NO_REASON
+    return Reason(
+        "empty_member",
+        f"a new ensemble needs every voter, because an absent one may have data. Start server "
+        f"{_numbers(absent)}. If it has never had data, you can {order}",
+    )
 
 
 def _has_nothing_to_join(core: QuorumPeer) -> bool:
@@ -197,6 +257,7 @@ class EpochConflict:
         self._config = config
         self._below: LeaderBelow | None = None
         """The last report of a leader with too low an epoch; None once that is over."""
+        self._trees = ""
         self._attempts = 0
         self._lasting_at = 0.0
         self._is_lasting = False
@@ -213,9 +274,10 @@ class EpochConflict:
             text += f". {self._remedy(self._below, 'CONFIG')}"
         return Reason("epoch_conflict", text)
 
-    def report(self, output: LeaderBelow, now: float) -> None:
-        """Log that the leader's epoch is below this server's, unless that was just logged."""
-        self.repeats = True
+    def report(self, output: LeaderBelow, now: float, trees: str) -> None:
+        """Log that the leader's epoch is below this server's, unless that was just logged. `trees`
+        describes the trees of both servers."""
+        self.repeats, self._trees = True, trees
         self._attempts = self._attempts + 1 if output == self._below else 1
         if output != self._below:
             self._below, self._is_lasting = output, False
@@ -253,7 +315,8 @@ class EpochConflict:
         if below.current > below.epoch and self._is_lasting:
             return (
                 f"server {own} has data from epoch {below.current}, but {leads}: either the data "
-                "belongs to another ensemble, or the other servers have lost their data"
+                "belongs to another ensemble, or the other servers have lost their data "
+                f"({self._trees})"
             )
         return (
             f"server {own} has accepted epoch {below.accepted} from an earlier leader, but {leads}"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.attempts import REPEATED
 from zkd.base.errors import Reason
 from zkd.base.units import duration, size
+from zkd.server.peer.member.hindrances import founding_wait
 from zkd.telemetry.status.reasons import NO_LEADER, SYNCHRONIZING
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner, LearnerPhase
@@ -93,7 +94,7 @@ def _election(core: QuorumPeer, lifecycle: Lifecycle, network: Network) -> Reaso
     others = sorted(core.election.electorate.voters - {core.state.sid})
     looking_s = monotonic() - lifecycle.looking_since
     silences = [network.election.port.silence(sid, looking_s) for sid in others]
-    text = "; ".join(filter(None, (NO_LEADER.text, *silences)))
+    text = "; ".join(filter(None, (NO_LEADER.text, *silences, founding_wait(core).text)))
     if lifecycle.needs_snapshot:
         why = "its data is damaged or incomplete, so the other voters must provide the leader"
         return Reason("data_untrusted", f"{text}; {why}")

@@ -16,7 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.attempts import Attempts
-from zkd.server.peer.member import read_only, settings
+from zkd.server.peer.member import extent, read_only, settings
 from zkd.server.peer.member.claims import Confirmations
 from zkd.server.peer.member.disk import Disk, LogHistory
 from zkd.server.peer.member.divergence import Divergence
@@ -151,6 +151,8 @@ class Lifecycle:
         if service.awaited and core is not None and (core.disk.stalled or core.abstains()):
             service.dismiss()
         self._perhaps_read_only(now)
+        if core is not None and self._validator.tree is not None:
+            core.extent = extent.measure(self._validator.tree, core.extent)
         self.identity.watch(self._driver.core, now)
         if self._config.oracle_path is not None and now >= self._read_oracle_at:
             self._read_oracle_at = now + ORACLE_EVERY_S
@@ -281,6 +283,8 @@ class Lifecycle:
         self._trusted = True
         self.needs_snapshot = False
         self.divergence.healed(zxid)
+        if self._driver.core is not None:
+            self._driver.core.extent = None
 
     def send_failed(self, error: Exception) -> None:
         """Handle damage to this server's files that was found while synchronizing a learner. Step
@@ -349,9 +353,9 @@ class Lifecycle:
         if not self._trusted or self.divergence.suspected:
             return
         core, service = self._driver.core, self._service
-        looking = (
-            core is not None and self.looking and not (core.abstains() or core.state.rolled_back)
-        )
+        if core is None or not (core.state.current or core.state.last_zxid):
+            return  # an empty tree would pass for the ensemble's
+        looking = self.looking and not (core.abstains() or core.state.rolled_back)
         idle = service.role is None and not service.awaited and self._validator.tree is not None
         if looking and idle and read_only.allowed(self._config, now - self.looking_since):
             self._log.warning("member.read_only", zxid=hex(service.announced))
@@ -376,7 +380,9 @@ class Lifecycle:
             self.disk.reload()
 
     def _leader_below(self, output: o.LeaderBelow) -> None:
-        self.conflict.report(output, monotonic())
+        core = self._driver.core
+        trees = "" if core is None else extent.describe(core, [output.leader])
+        self.conflict.report(output, monotonic(), trees)
         if output.current > output.epoch:
             self._network.connector.retry_delay.refused(output.leader)
 

@@ -90,8 +90,9 @@ class ElectionChannel:
         mark = identities.read_mark(vote.config, self._sid)
         roll_call = identities.announces_roll_call(vote.config)
         founds = identities.announces_founding(vote.config)
+        extent = identities.read_extent(vote.config)
         notification = Notification(
-            ServerState(vote.state), *fields, identity, roll_call, mark=mark, founds=founds
+            ServerState(vote.state), *fields, identity, roll_call, mark, founds, extent
         )
         if self._has_clickhouse:
             self.with_clickhouse[sid] = identities.announces_clickhouse(vote.config)
@@ -107,6 +108,7 @@ class ElectionChannel:
             clickhouse=self._has_clickhouse,
             founds=vote.founds,
             marks={output.to_sid: vote.mark} if vote.mark else None,
+            extent=vote.extent,
         )
         message = votes.WireNotification(*fields, config).encode()
         if vote.state is ServerState.LOOKING:

@@ -77,7 +77,6 @@ def core_settings(config: Config) -> ZabSettings:
         observer_delay_ms=config.observer_election_delay,
         election=ElectionSettings(
             brief_ms=BRIEF_FINALIZE_MS,
-            founding_ms=2 * config.tick_time,
             witness_ms=(CUT_OFF_POLL + 1) * config.fastleader_min_notification_interval,
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,

@@ -1,4 +1,4 @@
-"""Voters with ensemble.join=true do not form a new ensemble by themselves."""
+"""Only all voters together, or one with ensemble.join=false, found an ensemble."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from tests.faults.zab.disk import Disk
 from tests.faults.zab.group import SETTINGS, Group
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.server.peer.member.hindrances import election_blocker
+from zkd.server.peer.member.hindrances import election_blocker, founding_wait
 from zkd.zab import identities
 from zkd.zab.electing.votes import Notification, ServerState
 
@@ -55,6 +55,52 @@ def with_data_only_on_server_1(voters, seed):
     return group
 
 
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("voters", [3, 5])
+def test_voters_that_start_a_minute_apart_found_an_ensemble_when_the_last_is_there(voters, seed):
+    group = new_group(voters, seed)
+    *early, last = group.random.sample(sorted(group.nodes), voters)
+    for sid in early:
+        start(group, sid, joins=None)
+        assert not group.run(60_000, lambda: any(node.serving for node in group.nodes.values()))
+    for sid in early:
+        text = founding_wait(group.nodes[sid].peer).text
+        assert f"server {last}" in text
+        assert "ensemble.join=false" in text
+    start(group, last, joins=None)
+    assert group.run(2000, group.all_serve)
+
+
+@pytest.mark.parametrize(("founder", "other"), [(1, 3), (3, 1)])
+def test_a_founder_needs_only_a_quorum(founder, other):
+    group = new_group(3)
+    start(group, other, joins=None)
+    start(group, founder, joins=False)
+    assert group.run(5000, lambda: group.all_serve(founder, other))
+
+
+def test_the_data_of_a_standalone_server_founds_no_ensemble_beside_an_absent_voter():
+    group = with_data_only_on_server_1(3, 0)
+    disk = group.nodes[3].disk
+    disk.identity, disk.rows = EnsembleIdentity("f" * 16, settled=True), [(7, b"standalone")]
+    start(group, 2, 3, joins=None)
+    assert not elects(group)
+
+
+def test_empty_voters_found_no_ensemble_beside_an_observer_with_data():
+    group = Group(3, 1)
+    group.identifying = set(group.nodes)
+    start(group, joins=None)
+    assert group.run(5000, group.all_serve)
+    for sid in (1, 2, 3):
+        group.mount(group.nodes[sid], Disk())
+    start(group, 1, 2, joins=None)
+    group.run(3000)
+    start(group, 3, joins=None)
+    assert not group.run(5000, group.leader)
+    assert "observer 4" in founding_wait(group.nodes[1].peer).text
+
+
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_joining_voters_elect_nobody(voters):
     group = new_group(voters)
@@ -82,20 +128,21 @@ def test_one_founder_is_enough(founder, joiners, seed):
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("voters", [3, 5])
-def test_a_joining_majority_waits_for_the_voter_with_the_data(voters, seed):
+@pytest.mark.parametrize("joins", [None, True])
+def test_a_wiped_majority_waits_for_the_voter_with_the_data(joins, voters, seed):
     group = with_data_only_on_server_1(voters, seed)
-    start(group, *range(2, voters + 1))
+    start(group, *range(2, voters + 1), joins=joins)
     assert not elects(group)
-    start(group, 1)
+    start(group, 1, joins=joins)
     assert group.run(5000, group.all_serve)
     assert all(node.applied[-1][1] == b"precious" for node in group.nodes.values())
 
 
 @pytest.mark.parametrize(
     ("zxid", "epoch", "is_told", "founds"),
-    [(0, 0, True, True), (0, 0, False, False), (0, 1, True, False), (7, 0, True, False)],
+    [(0, 0, True, True), (0, 0, False, False), (0, 1, True, False), (-1, 0, True, False)],
 )
-def test_only_an_empty_voter_that_was_told_so_is_a_founder(zxid, epoch, is_told, founds):
+def test_only_a_voter_without_an_epoch_is_a_founder(zxid, epoch, is_told, founds):
     stated = identities.StatedIdentities()
     stated.hear(1, Notification(ServerState.LOOKING, 1, zxid, 1, epoch, founds=is_told))
     assert stated.has_founder({1, 2}) is founds
