@@ -78,9 +78,9 @@ def test_a_manual_snapshot_stays_for_its_time_whatever_else_stays(
 
 
 def test_a_clock_that_is_ahead_at_every_other_start_ages_a_manual_snapshot_once() -> None:
-    found = [kept(0, BEGAN_S, by_hand=True)]
+    found, rule = [kept(0, BEGAN_S, by_hand=True)], replace(RULE, hourly=0, daily=0, weekly=0)
     for hour in range(1, 40):
-        found = purged([*found, kept(hour, BEGAN_S + hour * HOUR_S + hour % 2 * 30 * DAY_S)])
+        found = purged([*found, kept(hour, BEGAN_S + hour * HOUR_S + hour % 2 * 30 * DAY_S)], rule)
     assert found[0].by_hand
 
 

@@ -232,7 +232,8 @@ def _require_room(config: Config, form: SnapshotFormat, tree: CurrentTree) -> No
             f"the snapshot cannot be written: it takes about {size} bytes, and with more than "
             f"{room} the disk is too full for the server",
             str(config.data_dir / FOLDER),
-            "write it to another volume with --output, or free disk space",
+            "write it to another volume with --output, or free disk space; `zkd purge` lists the "
+            "manual snapshots, which are never removed for space",
             code="disk_full",
         )
 
@@ -368,7 +369,7 @@ def _purge(
         old = superfluous(snapshots, rule, now_s)
         gone = {snapshot.path: snapshot.size for snapshot in old if snapshot.path != taken}
         sizes.update(gone)
-        if gone and not plan:
+        if not plan:
             for path in gone:
                 _remove(path)
             for path, age_s in earlier_ages(snapshots, gone.keys(), rule, now_s).items():

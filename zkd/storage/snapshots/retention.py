@@ -9,7 +9,7 @@ clock jump expires none. Manual snapshots age by the rule of zkd/storage/aging.p
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -68,7 +68,7 @@ def superfluous(
     by_hand = {
         number
         for number, snapshot in enumerate(snapshots)
-        if snapshot.by_hand and ages[snapshot] < rule.by_hand_s
+        if snapshot.by_hand and ages[snapshot.path] < rule.by_hand_s
     }
     staying = {number for number in newest if number < len(snapshots)} | by_hand
     staying |= _last_of_each(times, lambda time_s: time_s // HOUR_S, rule.hourly)
@@ -81,13 +81,17 @@ def superfluous(
 
 def manual_ages(
     existing: Sequence[KeptSnapshot], rule: RetentionRule, now_s: float
-) -> dict[KeptSnapshot, float]:
-    """Return the age of each manual snapshot in seconds."""
+) -> dict[Path, float]:
+    """Return the age of each manual snapshot in seconds. It is at most the age by the clock, which
+    takes back what a wrong clock has added to `earlier_age_s`."""
     snapshots, clock = _in_order(existing), ClockReading(int(now_s * 1000))
     times = plausible_times([int(snapshot.taken_s * 1000) for snapshot in snapshots], clock.now_ms)
     keep_ms = int(rule.by_hand_s * 1000)
     return {
-        snapshot: snapshot.earlier_age_s + clock.age_ms(time_ms, times, keep_ms) / 1000
+        snapshot.path: min(
+            snapshot.earlier_age_s + clock.age_ms(time_ms, times, keep_ms) / 1000,
+            (clock.now_ms - time_ms) / 1000,
+        )
         for snapshot, time_ms in zip(snapshots, times, strict=True)
         if snapshot.by_hand
     }
@@ -96,14 +100,16 @@ def manual_ages(
 def earlier_ages(
     existing: Sequence[KeptSnapshot], gone: Set[Path], rule: RetentionRule, now_s: float
 ) -> dict[Path, float]:
-    """Return the new `earlier_age_s` of the manual snapshots that would become younger by the
-    removal of `gone`, because the long gaps between the remaining ones do not count fully."""
+    """Return the changed values of `earlier_age_s` with which the manual snapshots keep their ages
+    after the removal of `gone`. The long gaps between the remaining ones do not count fully."""
+    left = [one for one in existing if one.path not in gone]
     before = manual_ages(existing, rule, now_s)
-    after = manual_ages([one for one in existing if one.path not in gone], rule, now_s)
+    after = manual_ages([replace(one, earlier_age_s=0.0) for one in left], rule, now_s)
+    lost = {path: max(0.0, before[path] - age_s) for path, age_s in after.items()}
     return {
-        snapshot.path: snapshot.earlier_age_s + before[snapshot] - age_s
-        for snapshot, age_s in after.items()
-        if before[snapshot] - age_s >= 1
+        one.path: lost[one.path]
+        for one in left
+        if one.by_hand and abs(lost[one.path] - one.earlier_age_s) >= 1
     }
 
 

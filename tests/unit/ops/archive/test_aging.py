@@ -110,7 +110,7 @@ def test_the_history_of_an_idle_server_expires_on_time(tmp_path, clock, hours, o
 
 @pytest.mark.parametrize("error_ms", [30 * DAY, -30 * DAY])
 def test_hourly_backups_with_a_wrong_clock_expire_nothing(tmp_path, clock, error_ms):
-    keys = {"backup.keep.daily": "0", "backup.keep.weekly": "0"}
+    keys = {"backup.keep.transactions": "7d", "backup.keep.daily": "0", "backup.keep.weekly": "0"}
     machine = Machine(tmp_path / "data", tmp_path / "to", **keys).install(EMPTY, EnsembleIdentity())
     first = live(machine, clock, machine.sender(), 5)[0]
     for shown_ms in [error_ms] * 10 + [0, error_ms] * 5 + [0]:
