@@ -24,7 +24,7 @@ from typing import Self
 
 from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
-from tests.harness.ensemble import APACHE
+from tests.harness.ensemble import APACHE, FOUNDING
 from tests.harness.network import Hosts, Loopback
 from tests.harness.servers import Server, ServerFailed, folder_for
 from tests.harness.waiting import until_async
@@ -142,6 +142,7 @@ class AsyncEnsemble:
         """Processes under SIGSTOP, by member."""
         self.sources: dict[int, Path] = {}
         """The folder with another version of zkd, for members that run it."""
+        self._founds = False
         self._data_since: dict[Path, int] = {}
         """Where the log in a member's folder was when the data beside it began."""
 
@@ -186,7 +187,7 @@ class AsyncEnsemble:
         folder, place = self.member_folder(sid), self.places[sid]
         (folder / "data").mkdir(parents=True, exist_ok=True)
         (folder / "data" / "myid").write_text(f"{sid}\n")
-        lines = self.settings | self.membership()
+        lines = (FOUNDING if self._founds else {}) | self.settings | self.membership()
         if place.role == "observer":
             lines["peerType"] = "observer"
         where = self.hosts.listen_host(sid), place.client_port
@@ -201,7 +202,9 @@ class AsyncEnsemble:
         return server
 
     def spawn(self, *sids: int) -> None:
-        """Start members, without waiting for anything."""
+        """Start members, without waiting for anything. If the first ones lack a voter, they found
+        the ensemble without it."""
+        self._founds = bool(sids) and not self.servers and not set(sids) >= set(self.voters)
         for sid in sids or self.places:
             self.servers[sid] = self._server(sid)
             sources = self.sources.get(sid)

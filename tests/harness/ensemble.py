@@ -30,6 +30,8 @@ from zkd.testing.throwaway import Server
 
 APACHE, ZKD = "A", "Z"
 SETTINGS = {"tickTime": 200, "initLimit": 100, "syncLimit": 25, "maxSessionTimeout": 30000}
+FOUNDING = {"ensemble.join": "false"}
+"""For a new ensemble that a quorum starts, so that the highest ID among that quorum leads."""
 RETRY = {"max_tries": -1, "delay": 0.05, "backoff": 1}
 """Clients that have lost their server look for one so often: no test waits for them."""
 
@@ -304,7 +306,7 @@ def wired(
                 + ("participant" if other < 4 else "observer")
                 for other in sids
             }
-            ensemble.servers[sid] = member(sid, seen, settings)
+            ensemble.servers[sid] = member(sid, seen, FOUNDING | settings)
         stack.push(ensemble)
         ensemble.start(2, 3)
         assert ensemble.leader() == 3

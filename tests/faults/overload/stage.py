@@ -17,7 +17,7 @@ from typing import TypeVar
 from tests.faults.overload.clients import LOGIN, Session
 from tests.harness import wire
 from tests.harness.certificates import Authority
-from tests.harness.ensemble import APACHE, ZKD, Ensemble
+from tests.harness.ensemble import APACHE, FOUNDING, ZKD, Ensemble
 from tests.harness.process_tree import Budget, in_mib
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters, last_zxid, monitor
@@ -119,7 +119,9 @@ class Stage:
         self.tls: ssl.SSLContext | None = None
         self.generator_options: tuple[str, ...] = ()
         settings = DEFAULTS | dict(settings) | (self._secure(certificates) if certificates else {})
-        self.ensemble = Ensemble(2 * ZKD + (APACHE if apache else ZKD), started=False, **settings)
+        self.ensemble = Ensemble(
+            2 * ZKD + (APACHE if apache else ZKD), started=False, **FOUNDING, **settings
+        )
         if apache:
             count = settings.get("commitLogCount", 500)
             self.ensemble.servers[3].flags = ("-Xmx14g", f"-Dzookeeper.commitLogCount={count}")

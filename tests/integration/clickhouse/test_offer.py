@@ -6,7 +6,7 @@ import pytest
 
 from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
-from tests.harness.ensemble import APACHE, ZKD, Ensemble
+from tests.harness.ensemble import APACHE, FOUNDING, ZKD, Ensemble
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.trees import CONFIG, read_tree
 from tests.harness.waiting import until
@@ -88,7 +88,7 @@ def test_the_promotion_of_an_observer_disconnects_nobody():
 
 
 def test_nothing_is_offered_before_every_voter_has_been_heard():
-    with Ensemble("ZZZ", started=False, localSessionsEnabled=True, **ON) as members:
+    with Ensemble("ZZZ", started=False, localSessionsEnabled=True, **FOUNDING, **ON) as members:
         members.start(1, 2)
         members.all_serve()
         first = members.servers[1]

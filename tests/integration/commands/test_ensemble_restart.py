@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.commands import COMMAND, by, operator
-from tests.harness.ensemble import Ensemble, Writer, lines, member
+from tests.harness.ensemble import FOUNDING, Ensemble, Writer, lines, member
 from tests.harness.errors import assert_error, assert_fails
 from tests.integration.conftest import RunZkd
 
@@ -56,7 +56,7 @@ def test_all_restart_under_load_and_the_leader_is_last(tmp_path: Path, run_zkd: 
 @pytest.mark.suite("ensembles")
 def test_a_leader_without_clients_restarts_like_any_other(tmp_path: Path, run_zkd: RunZkd) -> None:
     with (
-        Ensemble(3, started=False, leaderServes="no") as ensemble,
+        Ensemble(3, started=False, leaderServes="no", **FOUNDING) as ensemble,
         operator(tmp_path, restarts(ensemble)) as order,
     ):
         ensemble.start(2, 3)

@@ -104,7 +104,6 @@ def test_no_order_of_starts_loses_a_write(hosts: Hosts, run_zkd: RunZkd) -> None
     session = client.exists(client.create("/lock", ephemeral=True)).ephemeralOwner
     hosts.stop(1)
     before = identity.read(hosts.data(1))
-    assert run_zkd("init", hosts.file(1, three), "--myid", 1)[0] == 2
     for sid in (1, 2, 3):
         assert run_zkd("init", hosts.file(sid, one), "--myid", sid)[0] == 0
     for sid in (2, 3):

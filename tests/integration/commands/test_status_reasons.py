@@ -11,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.harness import servers
-from tests.harness.ensemble import Ensemble, member
+from tests.harness.ensemble import FOUNDING, Ensemble, member
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -54,7 +54,7 @@ def overview(port: int) -> dict[str, Any]:
 
 
 def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> None:
-    with Ensemble(3, started=False, **{"jute.maxbuffer": 8 << 20}) as ensemble:
+    with Ensemble(3, started=False, **FOUNDING, **{"jute.maxbuffer": 8 << 20}) as ensemble:
         small, console = ensemble.put(1, **{"jute.maxbuffer": 1 << 20}), with_console(ensemble, 3)
         ensemble.start(3)
         shown(run_zkd, ensemble.servers[3], "no_leader", "server 1", "server 2", "refused")
@@ -75,7 +75,7 @@ def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> No
 
 
 def test_a_quorum_port_that_is_taken_or_wrong_is_named(run_zkd: RunZkd) -> None:
-    with Ensemble(3, started=False) as ensemble:
+    with Ensemble(3, started=False, **FOUNDING) as ensemble:
         with occupied(ensemble, 3, QUORUM_PORT):
             ensemble.start(2, 3)
             shown(run_zkd, ensemble.servers[3], "quorum_port_failed", "in use")
@@ -106,9 +106,9 @@ def test_a_process_that_hangs_or_cannot_start_is_named(run_zkd: RunZkd) -> None:
 
 
 def test_read_only_mode_and_a_join_on_a_hung_disk_name_their_causes(run_zkd: RunZkd) -> None:
-    with Ensemble(3, started=False, **{"readonlymode.enabled": True}) as ensemble:
+    with Ensemble(3, **{"readonlymode.enabled": True}) as ensemble:
         server = ensemble.servers[1]
-        ensemble.start(1)
+        ensemble.kill(2, 3)
         shown(run_zkd, server, "read_only", "server 2", "server 3", "refused")
         with still(server, "storage"):
             ensemble.start(2, 3)
@@ -141,7 +141,7 @@ def test_a_second_server_with_the_same_id_is_named(run_zkd: RunZkd) -> None:
 
 
 def test_a_leader_without_clients_is_no_failure(run_zkd: RunZkd) -> None:
-    with Ensemble(3, started=False, leaderServes="no") as ensemble:
+    with Ensemble(3, started=False, leaderServes="no", **FOUNDING) as ensemble:
         console = with_console(ensemble, 3)
         ensemble.start(2, 3)
         leader = ensemble.servers[3]

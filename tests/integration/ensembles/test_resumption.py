@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from tests.harness import wire
 from tests.harness.admin import ask_all, port_of
-from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble, wired
+from tests.harness.ensemble import FOUNDING, WRITER_PAUSE_S, Ensemble, wired
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -197,7 +197,7 @@ def test_connections_outlast_the_restart_of_a_process(members, role, process):
 
 @cases("ZAAA")
 def test_connections_outlast_roles_under_leaders_of_apache_zookeeper(kinds):
-    with Ensemble(kinds, started=False) as ensemble:
+    with Ensemble(kinds, started=False, **FOUNDING) as ensemble:
         ensemble.start(2, 3, 4)
         ensemble.serving(2, 3, 4)
         server = ensemble.servers[1]

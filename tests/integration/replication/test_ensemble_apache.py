@@ -12,7 +12,7 @@ from kazoo.interfaces import IAsyncResult
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.harness import wire
-from tests.harness.ensemble import APACHE, ZKD, Ensemble, Writer, seen, wipe
+from tests.harness.ensemble import APACHE, FOUNDING, ZKD, Ensemble, Writer, seen, wipe
 from tests.harness.process_tree import freeze_tree
 from tests.harness.waiting import until
 from tests.harness.words import monitor
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.apache
 
 @pytest.fixture(name="mixed")
 def _mixed() -> Iterator[Ensemble]:
-    with Ensemble("ZZZ", started=False) as mixed:
+    with Ensemble("ZZZ", started=False, **FOUNDING) as mixed:
         yield mixed
 
 

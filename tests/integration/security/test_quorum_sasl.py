@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import kerberos
-from tests.harness.ensemble import Ensemble, seen
+from tests.harness.ensemble import FOUNDING, Ensemble, seen
 from tests.harness.kerberos import environment
 from tests.harness.waiting import until
 from zkd.base.sasl import users
@@ -67,7 +67,7 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
 
 def test_a_server_that_does_not_log_in_stays_out(users_file: Path) -> None:
     """A server with a wrong password gives up by itself. Only the others can stop this one."""
-    with Ensemble(started=False, **REQUIRED, **{"sasl.users": users_file}) as ensemble:
+    with Ensemble(started=False, **FOUNDING, **REQUIRED, **{"sasl.users": users_file}) as ensemble:
         ensemble.servers[3]._settings |= dict.fromkeys(REQUIRED, "false")
         ensemble.start(1, 2)
         ensemble.serving(1, 2)
@@ -113,7 +113,7 @@ def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
     """Each kind leads the other once, and logs in at it on both ports."""
     jaas, more = secrets
     settings = REQUIRED | {"java.security.auth.login.config": jaas} | more
-    with Ensemble("AZA", started=False, **settings) as ensemble:
+    with Ensemble("AZA", started=False, **FOUNDING, **settings) as ensemble:
         ensemble.start(1, 2)
         ensemble.serving(1, 2)
         assert ensemble.role(2) == "leader"

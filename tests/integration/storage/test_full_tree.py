@@ -18,7 +18,7 @@ from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
 from tests.harness.apache import JARS
 from tests.harness.disks import mounted
-from tests.harness.ensemble import Ensemble, seen
+from tests.harness.ensemble import FOUNDING, Ensemble, seen
 from tests.harness.errors import assert_facts
 from tests.harness.process_tree import still
 from tests.harness.releases import unpack_sources
@@ -171,7 +171,7 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
 @pytest.mark.apache
 def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Path) -> None:
     ensemble, old = (
-        Ensemble("ZAZ", started=False),
+        Ensemble("ZAZ", started=False, **FOUNDING),
         unpack_sources(RELEASES["1.1.0"], tmp_path / "o"),
     )
     servers = ensemble.servers
@@ -197,7 +197,7 @@ def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Pat
 @pytest.mark.apache
 def test_disks_that_fill_under_a_leader_of_apache_zookeeper_are_enlarged(run_zkd: RunZkd) -> None:
     """The steps of docs/runbooks/disk-full.md for a mixed ensemble."""
-    ensemble = Ensemble("ZZA", started=False)
+    ensemble = Ensemble("ZZA", started=False, **FOUNDING)
     servers = ensemble.servers
     with on_volumes(ensemble, SMALL_MIB, SMALL_MIB, 1000):
         ensemble.start(3, 1)

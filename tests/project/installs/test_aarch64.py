@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.commands import zkd_process
-from tests.harness.ensemble import Ensemble, Writer, seen
+from tests.harness.ensemble import FOUNDING, Ensemble, Writer, seen
 from tests.harness.releases import register_plugins, stored_tree, tree_of
 from tests.harness.servers import READY_WITHIN_S, ROOT, Server
 from tests.harness.waiting import until
@@ -75,7 +75,7 @@ def test_an_aarch64_member_joins_by_pages_leads_and_restores_a_backup(
     backup = tmp_path / "backup"
     backup.mkdir()
     settings = {"tickTime": 2000, "backup.to": backup}
-    with Ensemble("ZZZ", started=False, **settings) as ensemble:
+    with Ensemble("ZZZ", started=False, **FOUNDING, **settings) as ensemble:
         first, second, arm = ensemble.servers.values()
         ensemble.start(1, 2)
         ensemble.serving(1, 2)

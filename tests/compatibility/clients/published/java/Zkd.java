@@ -65,6 +65,7 @@ public final class Zkd {
         Properties others = systemProperties();
         others.keySet().removeAll(read(file).keySet());
         others.put("admin.enableServer", "false");
+        others.put("ensemble.join", "false"); // many tests start only a quorum of a new ensemble
         StringBuilder line = new StringBuilder("start ");
         line.append(System.getProperty("java.security.krb5.conf", "/dev/null")).append("\t" + file);
         others.forEach((key, value) -> line.append("\t--set=" + key + "=" + value));
