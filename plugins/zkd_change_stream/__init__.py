@@ -4,9 +4,10 @@
     Last-Event-ID: ZXID         go on after it, on this server or another one of the ensemble
 
 A reader receives a change only if it has READ permission both in the znode's ACL at that time and
-in its latest ACL. If events after the reader's last event are no longer retained, the reader
-receives a `gap` event and must read the tree. A slow reader does not block others; see `Page` in
-zkd.plugins.api.
+in its latest ACL. A change from before the reader connected is a past value (`PageRequest`). If
+events after the reader's last event are no longer retained, or are past values that it may not
+read, the reader receives a `gap` event and must read the tree.
+A slow reader does not block others; see `Page` in zkd.plugins.api.
 
 Settings, with the prefix `plugin.observer.change_stream.`: `enabled` (false, because following all
 transactions costs CPU and disk) and `retain.bytes` (64 MB of events for readers that reconnect).
@@ -20,7 +21,7 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
@@ -213,7 +214,7 @@ class Changes(Page):
             raise ValueError(f"{last!r} is not a zxid such as 0x10000002a")
         after = self._stream.place(seen)
         with_data = _boolean("data", request.query.get("data", "true"))
-        reader = Reader(self._stream, top, after, request.may_read, with_data=with_data)
+        reader = Reader(self._stream, top, after, request, with_data=with_data)
         return PageAnswer(reader.run(), content_type="text/event-stream")
 
 
@@ -225,14 +226,16 @@ class Reader:
         stream: ChangeStream,
         top: str,
         after: int,
-        may_read: Callable[[bytes | None, str], bool],
+        request: PageRequest,
         *,
         with_data: bool,
     ) -> None:
         self._stream = stream
         self._top = top
         self._after = after
-        self._may_read = may_read
+        self._request = request
+        self._connected = stream.place(None)
+        """The events up to this zxid are past values."""
         self._with_data = with_data
 
     def run(self) -> Iterator[bytes]:
@@ -245,7 +248,7 @@ class Reader:
             yield f"retry: {RETRY_MS}\n\n".encode()
             while not stream.closing:
                 if begun != stream.begun:
-                    begun, self._after = stream.begun, -1
+                    begun, self._after, self._connected = stream.begun, -1, 0
                 oldest, upto, text = self._read(reading)
                 if self._after > upto and time.monotonic() - sent_at < AHEAD_S:
                     stream.wait(upto)
@@ -271,6 +274,8 @@ class Reader:
         """Return the two zxids of `Reading.read`, and the events as text (empty after a gap)."""
         with self._stream.turns:
             oldest, upto, events = reading.read(self._after, BATCH)
+            if oldest <= self._after and any(map(self._is_withheld, events)):
+                return self._connected, max(upto, self._connected), b""
             return oldest, upto, self._events(events if oldest <= self._after else []).encode()
 
     def _gap(self, oldest: int) -> bytes:
@@ -285,10 +290,11 @@ class Reader:
         for zxid, group in groupby(events, lambda event: event.zxid):
             seen = [event for event in group if self._sees(event)]
             if seen:
+                session = f"{seen[0].session & (1 << 64) - 1:#x}"
                 change = {
                     "zxid": f"{zxid:#x}",
                     "time": seen[0].time_ms,
-                    "session": f"{seen[0].session & (1 << 64) - 1:#x}",
+                    "session": session if self._request.sees_clients else None,
                     "changes": [self._shown(event) for event in seen],
                 }
                 found.append(f"event: change\nid: {zxid:#x}\ndata: {json.dumps(change)}\n\n")
@@ -297,7 +303,13 @@ class Reader:
         return "".join(found)
 
     def _sees(self, event: Event) -> bool:
-        return self._may_read(event.then, event.path) and self._may_read(event.last, event.path)
+        may_read = self._request.may_read
+        return may_read(event.then, event.path) and may_read(event.last, event.path)
+
+    def _is_withheld(self, event: Event) -> bool:
+        """Whether the reader would have received an event, but may not read it any more."""
+        is_missed = event.zxid <= self._connected and self._sees(event)
+        return is_missed and not self._request.may_read_past(event.then, event.path)
 
     def _shown(self, event: Event) -> dict[str, Any]:
         kind = event.kind.removesuffix(OMITTED)

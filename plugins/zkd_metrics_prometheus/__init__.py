@@ -13,10 +13,9 @@ Settings: `metricsProvider.httpHost` (0.0.0.0), `.httpPort` (7000; -1 disables i
 are the same, the first byte of a connection selects HTTP or HTTPS.
 
 Paths, users and session IDs (`zkd_top_*` and the label of `zkd_sequence_highest`) are shown only to
-local scrapers and to scrapers with a certificate, unless `metrics.top.public=true`. If clients must
-authenticate, a local scraper is not trusted either, and the names of namespaces and tenants are
-also withheld. If the configuration lists scrapers, only their
-certificates are trusted.
+scrapers with a certificate, unless `metrics.top.public=true`. So are the namespaces that not every
+client can list. If clients must authenticate, all namespaces and tenants are withheld. If the
+configuration lists scrapers, only their certificates are trusted.
 
 Cross-site requests are refused (`CrossSiteGuard`). Any host name is accepted, because a
 scraper may use a name that the server does not know.
@@ -29,11 +28,10 @@ import io
 import socket
 import ssl
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
-from ipaddress import ip_address
 from math import inf
 from socketserver import ThreadingMixIn
 from typing import TYPE_CHECKING, Any, Final
@@ -80,8 +78,6 @@ SECURED: Final = "zkd.tls"
 """The WSGI environment key that says whether the request came over TLS."""
 COMMON_NAMES: Final = "zkd.tls.names"
 """The WSGI environment key for the common names in the scraper's certificate."""
-FORWARDED: Final = frozenset({"Forwarded", "Via", "X-Forwarded-For"})
-"""The headers that mark a request as forwarded by a proxy."""
 TOTAL: Final = "_total"
 AS_3_9, AS_3_10, BOTH = "3.9", "3.10", "both"
 """Values of `metrics.counter.names`."""
@@ -191,7 +187,9 @@ class ZkdCollector(Collector):
             elif family.label == "path":
                 yield _without_path(family)
             elif not self._closed:
-                yield family
+                hidden = family.hidden_labels
+                samples = {key: value for key, value in family.samples.items() if key not in hidden}
+                yield replace(family, samples=samples) if hidden else family
 
 
 def _without_path(family: MetricFamily) -> MetricFamily:
@@ -248,33 +246,17 @@ class Application:
         known = known and environ.get(SECURED, True)
         if self._scrapers is not None and self._scrapers.isdisjoint(environ.get(COMMON_NAMES, ())):
             known = False
-        near = not self._closed and self._is_near(environ["REMOTE_ADDR"], headers)
-        named = self._public or known or near
+        named = self._public or known
         try:
             return (self._named if named else self._nameless)(environ, start_response)
         except TimeoutError:
             return _refuse(start_response, 503, "The admin process is busy. Try again.")
-
-    def _is_near(self, address: str, headers: Mapping[str, str]) -> bool:
-        """Return whether a request comes directly from a local program.
-
-        This excludes a local proxy, and a browser on a page whose host name resolves to this
-        machine.
-        """
-        own = self._guard.is_own(headers.get("Host", "localhost"))
-        return is_loopback(address) and own and not headers.keys() & FORWARDED
 
 
 def _refuse(start_response: StartResponse, status: int, text: str) -> list[bytes]:
     headers = [("Content-Type", "text/plain; charset=utf-8")]
     start_response(f"{status} {HTTPStatus(status).phrase}", headers)
     return [f"{text}\n".encode()]
-
-
-def is_loopback(address: str) -> bool:
-    """Return whether an address is a loopback address, including the IPv4-mapped form."""
-    parsed = ip_address(address.partition("%")[0])
-    return (getattr(parsed, "ipv4_mapped", None) or parsed).is_loopback
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,10 @@ COMMANDS = """configuration connections dirs dump get_trace_mask hash initial_co
     observer_connection_stat_reset""".split()  # noqa: SIM905
 ON = {"admin.enableServer": "true", "admin.serverPort": 0}
 """Settings of a throwaway server whose admin server is wanted, on a free port."""
+MONITORED = ON | {"role.monitor": "ip:127.0.0.0/8"}
+"""The same, and every caller of the test has the role that shows clients and the past."""
+OPERATED = ON | {"role.admin": "ip:127.0.0.0/8"}
+"""The same, and every caller of the test may copy and replace a tree with protected znodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +105,13 @@ def port_of(server: Logging) -> int:
 
     until(look)
     return int(found[-1])
+
+
+def link_header(data_dir: Path) -> str:
+    """The Authorization header with the token of a server's link."""
+    file = data_dir / "console.url"
+    until(file.exists)
+    return f"zkd-link {file.read_text().strip().partition('#token=')[2]}"
 
 
 def scene(client: KazooClient) -> None:
@@ -230,7 +241,7 @@ def interrupted(server: Server, request: Callable[[], Answer]) -> Iterator[Run]:
         yield run
 
 
-STREAM = ON | {"plugin.observer.change_stream.enabled": "true"}
+STREAM = MONITORED | {"plugin.observer.change_stream.enabled": "true"}
 
 
 class Listener:

@@ -173,7 +173,6 @@ def probe(ports: list[int], tls: ssl.SSLContext, urls: list[str]) -> dict[str, s
 
 
 VALUES: Mapping[str, Sequence[object]] = {
-    "path": plants.PATHS,
     "q": ["Q"],
     "acl": [[{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]],
     "aversion": [0],
@@ -219,9 +218,11 @@ def table(zoo_cfg: Path) -> list[Route]:
     return routes(config, pages_of(plugins.observers, plugins.faults))
 
 
-def requests(route: Route, zxids: Mapping[str, list[int]], session: int) -> Iterator[Request]:
+def requests(
+    route: Route, zxids: Mapping[str, list[int]], session: int, paths: Iterable[str] = plants.PATHS
+) -> Iterator[Request]:
     """A request for each combination of values. `zxids`: when each path was written."""
-    values = {**VALUES, "id": [hex(session)], "zxid": [None]}
+    values = {**VALUES, "path": list(dict.fromkeys(paths)), "id": [hex(session)], "zxid": [None]}
     in_path = re.findall(r"\{(\w+)\}", route.path)
     in_query, in_body = _parameters(route)
     choices = {}

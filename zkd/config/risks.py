@@ -40,7 +40,6 @@ from zkd.config.words import (
     PATH_WORDS,
     SETTING_WORDS,
     lacks_role,
-    withheld_from_strangers,
 )
 
 ANY_CLIENT = "any client"
@@ -170,7 +169,7 @@ def _words(config: Config) -> Iterator[Risk]:
     words = words - NUMBER_WORDS if remote else words & risky
     yield from _word_risk("4lw.commands.whitelist", words, "srvr,mntr")
     if ports:
-        nearby = config.four_letter_loopback_whitelist - withheld_from_strangers(config) - words
+        nearby = config.four_letter_loopback_whitelist - words
         wide = remote and not all(one.is_loopback for one in config.four_letter_loopback_networks)
         nearby = nearby - NUMBER_WORDS if wide else nearby & risky
         yield from _word_risk("4lw.loopback.whitelist", nearby, "mntr")
@@ -216,9 +215,7 @@ def _http(config: Config) -> Iterator[Risk]:
         yield Risk("C", "admin.serverAddress", what, mend)
     shown = callers_show_certificates(config)
     if reached and not shown and not config.admin_reading_auth:
-        what = (
-            "any machine on the network can query the admin server for clients, sessions and paths"
-        )
+        what = "any machine on the network can read the open znodes and the addresses of clients"
         yield Risk("C", "admin.reading.auth", what, "admin.reading.auth=true")
 
 
@@ -231,29 +228,24 @@ def _trees(config: Config) -> Iterator[Risk]:
     reached = _open(config.admin_server_address)
     who = "any program that can reach the admin server" if reached else "any user on this machine"
     named = "admin.weak.schemes=ip,digest, and an ACL of / that lists the authorized users"
-    by_root = not config.roles_required
-    if by_root and (config.admin_snapshot_enabled or config.admin_restore_enabled):
-        what = f"{who} can copy or replace the whole tree over HTTP while / is open to world:anyone"
-        mend = f"admin.snapshot.enabled=false and admin.restore.enabled=false; or {named}"
-        yield Risk("F" if reached else "D", "admin.restore.enabled", what, mend)
-    elif strangers_are_refused(config):
+    if strangers_are_refused(config):
         what = (
             f"{who} can read znodes that are open to world:anyone over HTTP, although clients must "
             "authenticate"
         )
         yield Risk("D", "admin.weak.schemes", what, "admin.weak.schemes=ip,digest")
-    elif by_root:
-        what = f"{who} can close client connections over HTTP while / is open to world:anyone"
-        yield Risk("C" if reached else "B", "admin.weak.schemes", what, named)
+    elif not config.roles_required:
+        also, worst = (" and replace the tree", "D") if config.admin_restore_enabled else ("", "C")
+        what = f"{who} can close connections{also} over HTTP while no ACL protects a znode"
+        yield Risk(worst if reached else "B", "admin.weak.schemes", what, named)
 
 
 def _roles(config: Config) -> Iterator[Risk]:
     """What an account without a role may do while it can read `/`, as it can in a new tree. Where
-    nobody logs in and no role has members, the other checks report more."""
+    nobody logs in, sessions need a role anyway."""
     words = config.four_letter_whitelist | config.four_letter_loopback_whitelist
     is_shown = config.admin_enable_server or bool(words - NUMBER_WORDS)
-    has_roles = config.role_monitor or config.role_backup or config.role_admin
-    if is_shown and (has_roles or login_required(config)) and not config.roles_required:
+    if is_shown and login_required(config) and not config.roles_required:
         what = "an account without a role can list sessions and read settings"
         yield Risk("B", "roles.required", what, REQUIRE_ROLES)
     elif config.roles_required and words - NUMBER_WORDS and not lacks_role(config, [ANY_CLIENT]):

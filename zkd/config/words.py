@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from zkd.config.model import Config
 
 HARMLESS_WORDS: Final = frozenset(
-    ("conf", "cons", "dirs", "dump", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")
+    ("conf", "dirs", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")
 )
-"""The words that loopback may send by default: they only read, and list no watches."""
+"""The words that loopback may send by default: they show no path and no session ID."""
 FOUR_LETTER_WORDS: Final = HARMLESS_WORDS.union(
-    ("crst", "gtmk", "info", "lead", "srst", "stmk", "uptm", "wchc", "wchp")
+    ("cons", "crst", "dump", "gtmk", "info", "lead", "srst", "stmk", "uptm", "wchc", "wchp")
 )
 """All words, which `*` in a whitelist allows."""
 PATH_WORDS: Final = frozenset({"dump", "wchc", "wchp"})
@@ -46,9 +46,8 @@ def lacks_role(config: Config, common_names: Iterable[str]) -> bool:
     )
 
 
-def withheld_from_strangers(config: Config) -> frozenset[str]:
-    """The words that list paths and that no key of the configuration allows explicitly."""
-    explicit = config.four_letter_whitelist
-    if "4lw.loopback.whitelist" in config.raw:
-        explicit |= config.four_letter_loopback_whitelist
-    return PATH_WORDS - explicit
+def is_whitelisted(config: Config, word: str) -> bool:
+    """Whether a key of the configuration allows a word. Only then may `mntr` show names."""
+    is_chosen = "4lw.loopback.whitelist" in config.raw
+    nearby = config.four_letter_loopback_whitelist if is_chosen else ()
+    return word in config.four_letter_whitelist or word in nearby

@@ -447,6 +447,10 @@ class _MayRead(Protocol):
     def __call__(self, acl: bytes | None, path: str = "", /) -> bool: ...
 
 
+def _never(acl: bytes | None, path: str = "", /) -> bool:
+    return False
+
+
 @dataclass(frozen=True, slots=True)
 class PageRequest:
     """A GET request to the admin server.
@@ -457,12 +461,17 @@ class PageRequest:
     - `may_read(acl, path)`: whether the ACL of the znode at `path` grants READ to the caller.
       Without `path`, entries of schemes that use `matches_path` grant nothing. Can be called from
       any thread.
+    - `may_read_past(acl, path)`: the same for a past value or a deleted znode that had this ACL.
+      The caller needs a role, or the ACL must name the caller.
+    - `sees_clients`: whether the caller may learn the session IDs and users of clients.
     """
 
     query: Mapping[str, str]
     headers: Mapping[str, str]
     identities: tuple[Identity, ...]
     may_read: _MayRead
+    may_read_past: _MayRead = _never
+    sees_clients: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -640,6 +649,7 @@ class MetricFamily:
     - `label`: the label name (Apache ZooKeeper uses `key`), or "" for a single value.
     - `samples`: the values by label value. Without a label, the only key is "".
     - `label_is_public`: false if the label's values may name znodes, users, sessions or tenants.
+    - `hidden_labels`: for a metric by namespace, the names that not every client can list in `/`.
     """
 
     name: str
@@ -648,6 +658,7 @@ class MetricFamily:
     label: str = ""
     samples: Mapping[str, Value] = field(default_factory=dict)
     label_is_public: bool = field(default=False, compare=False)
+    hidden_labels: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 INSTANCE: Final = "zkd.instance"

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from zkd.config import default_acls, tenants
 from zkd.config.derived import serves_tls
 from zkd.config.findings import Finding, Level
-from zkd.config.logins import client_port_accepts, login_key
+from zkd.config.logins import client_port_accepts, login_key, login_required
 from zkd.config.model import Config
 from zkd.config.roles import REQUIRE_ROLES, RoleMember
 from zkd.plugins.api import AuthProvider
@@ -134,7 +134,9 @@ def _idle_roles(config: Config) -> Iterator[Finding]:
     key = "roles.required"
     if config.roles_required or key in config.raw:
         return
-    is_restricted = config.admin_reading_auth or any(_roles(config).values())
+    is_restricted = config.admin_reading_auth or (
+        login_required(config) and any(_roles(config).values())
+    )
     if is_restricted and config.admin_enable_server:
         what = (
             f"{key} is not set, so every account that may read / can list sessions, read settings "

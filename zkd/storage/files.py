@@ -48,12 +48,14 @@ PERMIT_NAME = "initialize"
 once in spite of db.autocreate=false."""
 END_SESSIONS_NAME = "end-sessions"
 """A file in dataDir that makes the next process that opens the data end all sessions, once."""
+LINK_NAME = "console.url"
+"""A file in dataDir with the operator's link to the console, while the admin server runs."""
 SMALL_FILES: tuple[str, ...] = ("myid", "session.key", KEY_NAME, MEMBERS_NAME, IDENTITY_NAME)
 """The names of the small files in dataDir that the next start needs."""
 LIVE_FILES = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
     *("process-starts.json", PROGRESS_NAME, KEY_UNUSED_NAME, "observers/*"),
-    *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*"),
+    *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*", LINK_NAME),
 )
 """Glob patterns of the files that a running server uses, or needs at its next start."""
 UNPACKED = "snapshot-*.tmp*"

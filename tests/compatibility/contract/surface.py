@@ -356,6 +356,8 @@ def running() -> Surface:
             "admin.enableServer": "true",
             "admin.serverAddress": "127.0.0.1",
             "admin.serverPort": admin,
+            "role.monitor": "ip:127.0.0.1",
+            "metrics.top.public": "true",
             "metricsProvider.className": "prometheus",
             "metricsProvider.httpHost": "127.0.0.1",
             "metricsProvider.httpPort": metrics,

@@ -25,7 +25,7 @@ from zkd.server.peer.wire.snapshot_child import FrameReader, FrameWriter
 from zkd.storage.apache.conversion import read_stream, write_stream
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
-from zkd.telemetry.status.events import TimelineEvent, text_without_paths
+from zkd.telemetry.status.events import TimelineEvent, text_for
 from zkd.zab import inputs
 from zkd.zab.peer import QuorumPeer
 
@@ -161,7 +161,7 @@ def answer(data: bytes) -> None:
     authors.callers_of(ask("callers"))
     authors.ranges_of(ask("callers"))
     for _, event in views.timeline(ask, 0, None).events:
-        text_without_paths(event).encode()
+        text_for(event, with_paths=False, with_sessions=False).encode()
 
 
 def answers() -> Iterator[bytes]:

@@ -12,7 +12,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from tests.harness.admin import ON, STREAM, Api, Listener, began, port_of
+from tests.harness.admin import MONITORED, STREAM, Api, Listener, began, port_of
 from tests.harness.waiting import until
 from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
@@ -157,7 +157,7 @@ def anonymous_mb(pid: int) -> float:
 
 
 def test_the_memory_of_a_search_in_the_history_is_returned() -> None:
-    with server(ON) as running:
+    with server(MONITORED) as running:
         client, api = running.client(), Api(port_of(running))
         client.create("/a")
         until(lambda: api.get("/history", path="/a")["changes"])

@@ -15,7 +15,16 @@ import pytest
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.harness import admin, apache, words
-from tests.harness.admin import COMMANDS, ON, RECORDED, alike, all_answers, ask_all, port_of
+from tests.harness.admin import (
+    COMMANDS,
+    MONITORED,
+    ON,
+    RECORDED,
+    alike,
+    all_answers,
+    ask_all,
+    port_of,
+)
 from tests.harness.certificates import Authority
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port, write_config
@@ -34,7 +43,7 @@ SAME = """voting_view watch_summary zabstate leader nonsense ruok is_read_only o
 
 @pytest.fixture(scope="module")
 def alone() -> Iterator[tuple[Server, int]]:
-    with server(ON, frontends=2) as one:
+    with server(MONITORED, frontends=2) as one:
         yield one, port_of(one)
 
 
@@ -64,7 +73,7 @@ def test_alone_it_answers_as_apache_zookeeper(
 
 
 def test_in_an_ensemble_it_answers_as_apache_zookeeper(recorded: Recorded) -> None:
-    with ensemble(2, observers=1, settings=ON) as three:
+    with ensemble(2, observers=1, settings=MONITORED) as three:
         for member in three.members.values():
             role = until(member.mode)
             found, expected = all_answers(port_of(member), member.port), recorded[role]
@@ -137,7 +146,7 @@ def test_resets_reach_all_front_ends(alone: tuple[Server, int]) -> None:
 def test_no_secret_is_told(tmp_path: Path) -> None:
     config = tmp_path / "zoo.cfg"
     digest = "super:c2VjcmV0"
-    settings = {**ON, "ssl.keyStore.password": "s3cret",
+    settings = {**MONITORED, "ssl.keyStore.password": "s3cret",
                 "DigestAuthenticationProvider.superDigest": digest}  # fmt: skip
     write_config(config, settings)
     with server(settings) as one:

@@ -10,10 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kazoo.security import make_digest_acl
+from kazoo.security import make_digest_acl, make_digest_acl_credential
 
 from tests.harness import apache
-from tests.harness.admin import ON, Answer, ask_all, port_of
+from tests.harness.admin import ON, OPERATED, Answer, ask_all, port_of
 from tests.harness.commands import zkd_process
 from tests.harness.errors import codes_in
 from tests.harness.trees import differences, furnish, read_tree
@@ -94,7 +94,8 @@ def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(tmp_pat
 
 def test_a_snapshot_by_http_is_sent_as_it_was_written(tmp_path: Path) -> None:
     """Allowed to nobody but who has all permissions on the root; not too often."""
-    with server(ON | TYPES | {"admin.rateLimiterIntervalInMS": 3_000_000}) as one:
+    role = {"role.backup": f"digest:{make_digest_acl_credential('root', 'secret')}"}
+    with server(ON | TYPES | role | {"admin.rateLimiterIntervalInMS": 3_000_000}) as one:
         port = port_of(one)
         path = "/commands/snapshot"
         furnish((one.host, one.port), "/furnished")
@@ -129,7 +130,7 @@ def test_a_snapshot_takes_the_trees_place_by_http(tmp_path: Path) -> None:
     """What cannot be read stops nothing; clients reconnect to the old state; observers are told."""
     path = "/commands/restore"
     settings = {"admin.rateLimiterIntervalInMS": 0, "metrics.exporters": "none"}
-    with server(ON | TYPES | settings) as one:
+    with server(OPERATED | TYPES | settings) as one:
         port = port_of(one)
         furnish((one.host, one.port), "/furnished")
         before = read_tree((one.host, one.port))

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from tests.harness import wire
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.authors import (
     create,
     log_in,
@@ -27,7 +27,7 @@ from tests.harness.waiting import until
 def test_every_member_knows_the_authors_also_of_a_member_that_is_gone(
     tmp_path: Path, run_zkd
 ) -> None:
-    with Ensemble(3, **ON) as ensemble:
+    with Ensemble(3, **MONITORED) as ensemble:
         leader, servers = ensemble.leader(), ensemble.servers
         gone, absent = [sid for sid in servers if sid != leader]
         with wire.Client(servers[absent].port) as client:

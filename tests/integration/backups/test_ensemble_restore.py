@@ -15,7 +15,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.harness import alarms, wire
-from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
+from tests.harness.admin import OPERATED, Answer, Logging, ask_all, port_of
 from tests.harness.ensemble import APACHE, ZKD, Ensemble, configured
 from tests.harness.errors import codes_in
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
@@ -28,7 +28,7 @@ from zkd.plugins.formats import ZkdFormat
 from zkd.testing.throwaway import Server
 
 TOP = "/furnished"
-SETTINGS = ON | {
+SETTINGS = OPERATED | {
     "extendedTypesEnabled": "true",
     "admin.rateLimiterIntervalInMS": 0,
     "metrics.exporters": "none",

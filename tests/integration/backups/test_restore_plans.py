@@ -16,7 +16,7 @@ import pytest
 from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.commands import on_terminal
 from tests.harness.errors import assert_fails
 from tests.harness.servers import write_config
@@ -111,7 +111,7 @@ def test_a_restored_quota_is_compared_with_the_present_usage(
 
 def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZkd) -> None:
     """Both count the znodes of a subtree, and so read a page that no request names."""
-    settings = SETTINGS | ON | {"console.write": "true", "tenant.shop.znodes": 1000}
+    settings = SETTINGS | MONITORED | {"console.write": "true", "tenant.shop.znodes": 1000}
     with zkd.testing.server(settings, frontends=1) as server:
         client = server.client()
         client.create("/shop/cart", makepath=True)

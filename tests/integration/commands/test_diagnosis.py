@@ -22,7 +22,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.commands import on_terminal
 from tests.harness.disks import fill, mounted
 from tests.harness.errors import assert_facts
@@ -140,7 +140,7 @@ def test_top_shows_what_is_busy_now(server: testing.Server, run_zkd: RunZkd) -> 
 def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: RunZkd) -> None:
     """Of these problems, four-letter words show only the tenant's, and not with this whitelist."""
     settings = {"tenant.my-shop.paths": "/shop", "tenant.my-shop.bytes": 1000}
-    with testing.server(ON | settings | {"4lw.commands.whitelist": "srvr"}) as one:
+    with testing.server(MONITORED | settings | {"4lw.commands.whitelist": "srvr"}) as one:
         one.client().create("/shop", bytes(950))
         one.kill("storage")
         api = Api(port_of(one))

@@ -7,7 +7,7 @@ import json
 import pytest
 from kazoo.security import make_digest_acl
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.leaders import LEADERS, plant, recorded
 from tests.harness.waiting import until
 from zkd import testing
@@ -22,7 +22,7 @@ ALICE_ONLY = [make_digest_acl("alice", "a", all=True)]
 
 @pytest.fixture(scope="module")
 def server():
-    with testing.server(ON | {"flush.interval": "50ms"}, frontends=1) as running:
+    with testing.server(MONITORED | {"flush.interval": "50ms"}, frontends=1) as running:
         yield running
 
 

@@ -59,7 +59,9 @@ def all_answer(server: Server, answers: dict[int, int] = ALL) -> None:
 def three() -> Iterator[Ensemble]:
     """Two voters and an observer. Only `srvr` is allowed, so `mntr` shows no problem."""
     settings = {"tenant.shop.paths": "/shop", "tenant.shop.bytes": 1000}
-    with Ensemble(2, 1, **admin.ON, **settings, **{"4lw.commands.whitelist": "srvr"}) as ensemble:
+    with Ensemble(
+        2, 1, **admin.MONITORED, **settings, **{"4lw.commands.whitelist": "srvr"}
+    ) as ensemble:
         yield ensemble
 
 

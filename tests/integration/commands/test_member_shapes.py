@@ -23,7 +23,7 @@ from zkd.server.admin.console import ensemble_routes
 from zkd.server.admin.member_answers import TOPICS
 from zkd.telemetry.status.connections import ORDERS, Paging
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms
-from zkd.telemetry.status.events import text_without_paths
+from zkd.telemetry.status.events import text_for
 
 OTHER_VALUES = (None, True, -1, 1 << 70, 1.5, float("inf"), "x", [], [1], {}, {"later": 1})
 SETTINGS = {"tenant.shop.paths": "/shop", "tenant.shop.bytes": 1000, "slow.request.ms": 0}
@@ -95,7 +95,7 @@ def read_page(asker: views.Ask, *_: int) -> None:
 
 def read_events(asker: views.Ask, *_: int) -> None:
     for _, event in views.timeline(asker, 0, None).events:
-        text_without_paths(event)
+        text_for(event, with_paths=False, with_sessions=False)
 
 
 def read_series(asker: views.Ask, *_: int) -> None:

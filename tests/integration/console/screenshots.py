@@ -23,7 +23,7 @@ from unittest import mock
 from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser
 
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import MONITORED, ON, port_of
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.passes import Passes
 from tests.harness.servers import free_port
@@ -33,7 +33,7 @@ from tests.runner import CommandLine, run_program
 from zkd import testing
 from zkd.server.admin.console.samples import FIELDS, GAP_MS, MINUTE_MS, SampleFile, SampleStore
 
-SETTINGS = {**ON, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
+SETTINGS = {**MONITORED, "console.write": "true", "slow.request.ms": 100, "tickTime": 1000}
 SETTINGS |= {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 50_000}
 SETTINGS |= {"tenant.shop.bytes": "2MB", "tenant.shop.watches": 200}
 SETTINGS |= {"role.monitor": f"digest:{make_digest_acl_credential('ops', 'secret')}"}

@@ -22,7 +22,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 from playwright.sync_api import Browser, expect
 
-from tests.harness.admin import ON, Api, ask, port_of
+from tests.harness.admin import ON, OPERATED, Api, ask, port_of
 from tests.harness.process_tree import still
 from tests.harness.servers import ROOT, free_port
 from tests.harness.waiting import until
@@ -45,7 +45,7 @@ def port() -> int:
 
 @pytest.fixture(scope="module")
 def server(port: int) -> Iterator[testing.Server]:
-    settings = {**ON, "admin.serverPort": port, "console.write": "true"}
+    settings = {**OPERATED, "admin.serverPort": port, "console.write": "true"}
     settings |= {"slow.request.ms": 1, "maxSessionTimeout": 60000, "flush.interval": 20}
     settings |= {"tenant.app.paths": "/app", "tenant.app.watches": 1000}
     with testing.server(settings) as server:

@@ -15,7 +15,7 @@ from kazoo.protocol.states import KazooState
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from openapi_spec_validator import validate
 
-from tests.harness.admin import ON, Api, ask, port_of
+from tests.harness.admin import MONITORED, Api, ask, port_of
 from tests.harness.monitoring import audited
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
@@ -27,7 +27,7 @@ from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server
 
-QUICK = ON | {"flush.interval": "50ms", "audit.enable": "true", "audit.sinks": "json"}
+QUICK = MONITORED | {"flush.interval": "50ms", "audit.enable": "true", "audit.sinks": "json"}
 ROOT, ALICE, BOB = "digest root:r", "digest alice:a", "digest bob:b"
 ALICE_ONLY = [make_digest_acl("alice", "a", all=True)]
 READABLE = make_acl("world", "anyone", read=True)
@@ -40,7 +40,10 @@ def encoded(data: bytes) -> str:
 @pytest.fixture(scope="module")
 def writable() -> Iterator[Server]:
     """Everybody may read the root and create below it; only the user root has all permissions."""
-    with server(QUICK | {"console.write": "true", "slow.request.ms": 0}, frontends=2) as one:
+    admin = {"role.admin": f"digest:{make_digest_acl('root', 'r').id.id}"}
+    with server(
+        QUICK | admin | {"console.write": "true", "slow.request.ms": 0}, frontends=2
+    ) as one:
         everybody = make_acl("world", "anyone", read=True, create=True, delete=True)
         one.client().set_acls("/", [everybody, make_digest_acl("root", "r", all=True)])
         yield one
@@ -64,7 +67,7 @@ def strict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     users.chmod(0o600)
     more = {"sasl.users": str(users), "sessionRequireClientSASLAuth": "true"}
     more |= {"console.login.timeout": "1s", "trusted.proxies": "127.0.0.1"}
-    with server(QUICK | more, frontends=1) as one:
+    with server(QUICK | more | {"role.monitor": ""}, frontends=1) as one:
         yield one
 
 
@@ -425,7 +428,7 @@ def test_in_an_ensemble(tmp_path: Path, is_key_set: bool) -> None:
 
 
 def test_a_disabled_console_is_not_there() -> None:
-    with server(ON | {"console.enabled": "false"}, frontends=1) as one:
+    with server(MONITORED | {"console.enabled": "false"}, frontends=1) as one:
         port = port_of(one)
         assert [ask(port, path).status for path in ("/console/", "/api/v1/me")] == [404, 404]
         assert "/api/v1/me" not in ask(port, "/openapi.json").json["paths"]

@@ -12,7 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.errors import assert_facts
 from tests.integration.conftest import RunZkd
 from tests.integration.console.old_values import forget_history
@@ -34,7 +34,7 @@ STRANGERS = (BOB, "ip")
 @pytest.fixture(scope="module", name="running")
 def _running() -> Iterator[Server]:
     """The znodes below /old and /quiet were created before the history begins."""
-    with server(ON | {"flush.interval": "50ms"}) as one:
+    with server(MONITORED | {"flush.interval": "50ms"}) as one:
         client = one.client()
         for name in ("changed", "closed-later", "deleted"):
             client.create(f"/quiet/{name}", b"old", makepath=True)
@@ -71,14 +71,14 @@ def test_the_history_says_that_it_begins_with_a_restore(run_zkd: RunZkd, tmp_pat
         api, routes = Api(port_of(one)), ("/history", "/history/subtree")
         return {api.send("GET", route, path="/app").json["earlier_changes"] for route in routes}
 
-    with server(ON | {"dataDir": data}) as one:
+    with server(MONITORED | {"dataDir": data}) as one:
         client = one.client()
         zxid = client.create("/app", include_data=True)[1].czxid
         client.set("/app", b"mistake")
         client.stop()
         assert notes() == {None}
     assert run_zkd("restore", "--data", data, "--at", zxid, "--replace")[0] == 0
-    with server(ON | {"dataDir": data}) as one:
+    with server(MONITORED | {"dataDir": data}) as one:
         (note,) = notes()
         assert all(term in str(note) for term in ("restore", "zkd history"))
         assert "setData" in run_zkd("history", "/app", data)[1]
@@ -171,8 +171,8 @@ def test_an_aversion_of_zero_opens_no_page_of_changes(running: Server, alice: Ka
     alice.set_acls("/reset", OPEN_ACL_UNSAFE)
     node = RawZnode(alice.exists("/reset").czxid.to_bytes(8, "big") + bytes(60), None, None)
     call = Mock()
-    call.caller.may_read = lambda *every, path: set(every) <= {None, WORLD_ALL}
-    call.caller.may_read_everything = lambda: False
+    call.caller.may_read_past = lambda *every, path: set(every) <= {None, WORLD_ALL}
+    call.caller.may_read_all_past = lambda: False
     with closing(ServerTimeline(running.data_dir, running.data_dir)) as timeline:
         steps = scanning.backwards(timeline, "/reset", 0, zxid)
         page = [one for step, _ in steps for one in step][:1]

@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl, make_digest_acl_credential
 
 from tests.harness import wire
-from tests.harness.admin import ON, Answer, Api, interrupted, port_of
+from tests.harness.admin import MONITORED, Answer, Api, interrupted, port_of
 from tests.harness.errors import assert_facts
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -22,7 +22,7 @@ from zkd.testing import Server, server
 from zkd.tree import rewrite
 
 SETTINGS = {
-    **ON,
+    **MONITORED,
     "console.write": "true",
     "console.restore.znodes": 300,
     "audit.enable": "true",
@@ -482,7 +482,11 @@ def test_a_plan_names_a_limit_that_it_exceeds_on_its_way(client: KazooClient, al
 
 
 def test_the_numbers_of_a_tenant_need_the_permission_to_list_tenants() -> None:
-    settings = SETTINGS | {"admin.reading.auth": "true", "tenant.shop.bytes": 100}
+    settings = SETTINGS | {
+        "admin.reading.auth": "true",
+        "role.monitor": "",
+        "tenant.shop.bytes": 100,
+    }
     with server(settings, frontends=1) as closed:
         client = closed.client(auth_data=[("digest", "alice:a")])
         client.create("/shop", bytes(60), ALICE_ONLY)

@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import ACL, make_acl, make_digest_acl, make_digest_acl_credential
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, ON, Api, port_of
 from tests.harness.errors import assert_facts
 from tests.harness.waiting import until
 from zkd.server.admin.console import visibility
@@ -22,6 +22,7 @@ SETTINGS = ON | {
     "console.restore.znodes": 20,
     "flush.interval": "50ms",
     "history.omit": "/teams/a/keys",
+    "role.monitor": f"digest:{make_digest_acl_credential('ops', 'secret')}",
     "enforceQuota": "true",
     "tenant.shop.paths": "/teams/shop",
     "tenant.shop.identities": f"digest:{make_digest_acl_credential('sam', 'secret')}",
@@ -195,7 +196,8 @@ def test_a_deletion_says_why_it_cannot_be_undone(api: dict[str, Api], ops: Kazoo
     assert "console.restore.znodes" in obstacles("large")
     ops.create("/teams/public/foreign")
     plan = api["sam"].get("/subtree/deletion", path="/teams/public/foreign")
-    assert "tenant" in plan["undo_obstacles"][0]
+    unnamed, outside = plan["undo_obstacles"]
+    assert ("role" in unnamed, "tenant" in outside) == (True, True)
 
     quota = "/zookeeper/quota/teams/a/limited"
     ops.create(f"{quota}/zookeeper_limits", b"byteHardLimit=2", makepath=True)
@@ -208,7 +210,7 @@ def test_a_deletion_says_why_it_cannot_be_undone(api: dict[str, Api], ops: Kazoo
 
 @pytest.mark.parametrize("opened_by", ["reuse", "acl"])
 def test_a_former_child_of_a_closed_znode_is_not_named(opened_by: str) -> None:
-    with server(ON | {"slow.request.ms": 0, "flush.interval": "50ms"}, frontends=1) as one:
+    with server(MONITORED | {"slow.request.ms": 0, "flush.interval": "50ms"}, frontends=1) as one:
         ops = one.client(auth_data=[("digest", "ops:secret")], timeout=60)
         owner, other = (Api(port_of(one)).user(f"digest {user}:secret") for user in USERS[:2])
         routes = ["/top", "/slow", f"/sessions/{ops.client_id[0]:#x}"]

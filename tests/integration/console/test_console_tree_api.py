@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-from tests.harness.admin import ON, Answer, Api, interrupted, port_of
+from tests.harness.admin import MONITORED, Answer, Api, interrupted, port_of
 from tests.harness.commands import zkd_process
 from tests.harness.errors import assert_facts
 from tests.harness.monitoring import audited
@@ -20,7 +20,7 @@ from zkd.testing import server
 from zkd.testing.throwaway import Server
 
 BYTES_MAX = 16_000_000
-SETTINGS = ON | {
+SETTINGS = MONITORED | {
     "console.write": "true",
     "flush.interval": "100ms",
     "audit.enable": "true",

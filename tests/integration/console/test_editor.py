@@ -12,7 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Locator, expect
 
-from tests.harness.admin import ON, port_of
+from tests.harness.admin import MONITORED, port_of
 from tests.integration.console.browser import Tab, check_clean, chromium
 from tests.integration.console.old_values import forget_history
 from zkd import testing
@@ -36,7 +36,7 @@ CALL = """async ([name, ...values]) => {
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[testing.Server]:
-    settings = {**ON, "console.write": "true", "maxSessionTimeout": 60000}
+    settings = {**MONITORED, "console.write": "true", "maxSessionTimeout": 60000}
     with testing.server(settings, frontends=1) as server:
         client = server.client()
         zxid = client.create("/state.json", STATE, include_data=True)[1].czxid

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 from playwright.sync_api import Locator, expect
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
@@ -28,7 +28,12 @@ MARKUP = "<img src=x onerror=window.ran=1>"
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[testing.Server]:
-    settings = {**ON, "console.write": "true", "maxSessionTimeout": 60000, "flush.interval": 20}
+    settings = {
+        **MONITORED,
+        "console.write": "true",
+        "maxSessionTimeout": 60000,
+        "flush.interval": 20,
+    }
     with testing.server(settings, frontends=1) as server:
         yield server
 

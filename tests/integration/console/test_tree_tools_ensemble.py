@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.waiting import until
 from zkd.testing import ensemble
 
 
 @pytest.mark.suite("console")
 def test_a_follower_serves_the_tools_after_an_election() -> None:
-    with ensemble(3, settings=ON | {"console.write": "true", "frontends": 1}) as three:
+    with ensemble(3, settings=MONITORED | {"console.write": "true", "frontends": 1}) as three:
         former = three.leader()
         client = former.client()
         client.create("/app/config", b"1", makepath=True)

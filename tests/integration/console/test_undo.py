@@ -13,13 +13,13 @@ from kazoo.client import KazooClient
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from playwright.sync_api import Browser, Locator, expect
 
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 
 pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
 
-SETTINGS = {**ON, "console.write": "true", "maxSessionTimeout": 120_000}
+SETTINGS = {**MONITORED, "console.write": "true", "maxSessionTimeout": 120_000}
 STAFF = [make_digest_acl(user, "secret", all=True) for user in ("ops", "deploy")]
 PUBLISHED = [make_acl("world", "anyone", read=True), *STAFF]
 DEPLOY: dict[str, Any] = {"auth_data": [("digest", "deploy:secret")], "timeout": 120}

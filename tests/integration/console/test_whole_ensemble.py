@@ -19,7 +19,7 @@ from kazoo.security import make_digest_acl_credential
 from playwright.sync_api import Browser, expect
 
 from tests.harness import wire
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import MONITORED, Api, port_of
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
@@ -30,7 +30,8 @@ pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium i
 USERS = {1: "ann", 2: "bob", 3: "cem"}
 """The user who is connected to each member."""
 SETTINGS = {
-    **ON, "console.write": "true", "flush.interval": "50ms", "frontends": 1, "slow.request.ms": 0,
+    **MONITORED, "console.write": "true", "flush.interval": "50ms", "frontends": 1,
+    "slow.request.ms": 0,
     "reconfigEnabled": "true", "standaloneEnabled": "false", "audit.enable": "true",
     "audit.sinks": "json", "localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true",
     "DigestAuthenticationProvider.superDigest": make_digest_acl_credential("root", "secret"),

@@ -24,6 +24,7 @@ pytestmark = [
 
 SETTINGS = QUICK | {"4lw.commands.whitelist": "*"}
 CONSOLE = {"admin.enableServer": "true", "admin.serverPort": "0", "console.write": "true"}
+CONSOLE |= {"role.monitor": "ip:127.0.0.0/8"}
 NAMED = (
     r"server 3 .*0\.8\.0",
     "server 4 .*Apache ZooKeeper",

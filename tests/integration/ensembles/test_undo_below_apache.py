@@ -50,6 +50,7 @@ async def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
     async with AsyncEnsemble(kinds) as members:
         members.spawn(2)
         members.settings |= {"admin.enableServer": "true", "admin.serverPort": str(port)}
+        members.settings |= {"role.monitor": "ip:127.0.0.0/8"}
         members.settings["console.write"] = "true"
         await members.start(1)
         assert await members.leader() == 2

@@ -17,7 +17,7 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import wire
-from tests.harness.admin import ON, Listener, ask, began, port_of
+from tests.harness.admin import MONITORED, Listener, ask, began, port_of
 from tests.harness.errors import assert_fails, codes_in
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
@@ -31,7 +31,7 @@ from zkd.storage.txnlog.log import LogReader
 SECRET = b"hunter2-" * 3
 SHORT_LOG = {"log.retain": 10, "flush.interval": 10}
 OMIT = {"history.omit": "/app/secrets, /token"}
-STREAM = ON | {"plugin.observer.change_stream.enabled": "true"}
+STREAM = MONITORED | {"plugin.observer.change_stream.enabled": "true"}
 
 
 def contents(*directories: Path) -> bytes:
@@ -81,7 +81,7 @@ def objects(result: tuple[int, str]) -> list[dict]:
 @pytest.fixture(scope="module")
 def server() -> Iterator[testing.Server]:
     """A server whose history has a snapshot with a secret, and every kind of write after it."""
-    with testing.server(SHORT_LOG | OMIT | ON | {"extendedTypesEnabled": "true"}) as server:
+    with testing.server(SHORT_LOG | OMIT | MONITORED | {"extendedTypesEnabled": "true"}) as server:
         client = server.client()
         client.create("/app/secrets/db", SECRET, makepath=True)
         client.create("/app/secrets-not", b"public")

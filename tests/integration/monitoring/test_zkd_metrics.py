@@ -19,6 +19,7 @@ from zkd.telemetry.metrics.shares import FREQUENT
 from zkd.testing import server as zkd_server
 
 TOLD = {
+    "metrics.top.public": "true",
     "tickTime": "200",
     "minSessionTimeout": "6000",  # a peer that stands still for half of it costs no connection
     "maxSessionTimeout": "30000",

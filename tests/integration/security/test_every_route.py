@@ -17,10 +17,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
+from kazoo.security import make_digest_acl_credential
 
 from tests.harness import plants, stranger, wire
 from tests.harness.certificates import Authority
-from tests.harness.plants import OTHER, OWNER, Login, Session, found_in
+from tests.harness.plants import OTHER, OWNER, PASSWORDS, Login, Session, found_in
 from tests.harness.secured import (
     BY_PATH,
     PLAIN,
@@ -39,9 +40,10 @@ from tests.harness.waiting import until
 from zkd.server.admin.web.handlers import Route
 
 HTTPS = {"admin.portUnification": "true", "admin.needClientAuth": "true", **stores("ssl.quorum.")}
+OWNER_MONITORS = {"role.monitor": f"digest:{make_digest_acl_credential(OWNER, PASSWORDS[OWNER])}"}
 KINDS = {
-    "open": Kind("digest", PLAIN | {"4lw.commands.whitelist": "*"}),
-    "digest": Kind("digest", PLAIN | enforced("digest")),
+    "open": Kind("digest", PLAIN | OWNER_MONITORS | {"4lw.commands.whitelist": "*"}),
+    "digest": Kind("digest", PLAIN | OWNER_MONITORS | enforced("digest")),
     "SASL": Kind("sasl", PLAIN | SASL),
     "certificates": Kind("x509", TLS | HTTPS),
     "plugin": Kind("badge", PLAIN | PLUGIN | enforced("badge")),
@@ -85,7 +87,6 @@ class Caller:
     address: str = ""
     client: Session | None = None
     knows: set[str] = field(default_factory=set)
-    by_words: set[str] = field(default_factory=set)
     role: str = ""
 
     @property
@@ -199,32 +200,26 @@ class Trial:
         requests = self.requests(lambda route: route.name == name and route.method == "GET")
         return {plant for request in requests for plant in self.ask(owner, request).plants}
 
-    def words_of(self, caller: Caller) -> set[str]:
-        """The plants in the four-letter words that this caller may send."""
-        tls = caller.login.tls
-        return found_in(stranger.words(self.server.port, tls, stranger.READING_WORDS))
-
-    def leaks(self, *, root_is_open: bool) -> list[str]:
+    def leaks(self) -> list[str]:
         """The answers since the last call that contain a plant which their caller must not get."""
         answers, self.answers = self.answers, []
         assert not [one for one in answers if one.status == 429], "a limit has hidden answers"
         found: dict[tuple[str, str], set[str]] = {}
         for one in answers:
-            if leaked := one.plants - one.caller.knows - excused(one, root_is_open=root_is_open):
+            if leaked := one.plants - one.caller.knows - excused(one):
                 where = f"{one.request.method} {one.request.url}"
                 found.setdefault((where, " ".join(sorted(leaked))), set()).add(one.caller.name)
         return [f"{where}: {what} to {sorted(who)}" for (where, what), who in found.items()]
 
 
-def excused(answer: Answer, *, root_is_open: bool) -> set[str]:
+def excused(answer: Answer) -> set[str]:
     """The plants of an answer that its caller may get although its client has not received them."""
     caller, route = answer.caller, answer.request.route
     served = caller.client is not None
-    may_copy = (root_is_open and served) or caller.role in ("backup", "admin")
+    may_copy = caller.role in ("backup", "admin")
     if caller.is_owner or (route.name == "snapshot" and may_copy):
         return {plant for plant in answer.plants if not plant.startswith("secret")}
-    settings = {plants.TENANT} if served else set()
-    return settings | (caller.by_words if route.path.startswith("/commands/") else set())
+    return {plants.TENANT} if served else set()
 
 
 @pytest.mark.parametrize(
@@ -247,7 +242,6 @@ def test_no_route_gives_more_than_the_client_port(
             owner = owners[name.startswith("console_")]  # by cookie in the console
             until(lambda: wanted <= trial.owner_gets(name, owner), why=name)  # noqa: B023
         for caller in others:
-            caller.by_words = trial.words_of(caller)
             assert not caller.knows & {"nameQchildQ", "valueQclosedQ", "valueQoldQ", "valueQhashQ"}
             assert caller.client is None or {"valueQopenQ", "valueQinnerQ"} <= caller.knows
         assert all(one.client is not None for one in others if one.name.startswith("other"))
@@ -257,7 +251,7 @@ def test_no_route_gives_more_than_the_client_port(
             lambda one: one.method == "GET" and not stranger.erases_plants(one)
         )
         trial.ask_all(trial.callers, reading)
-        leaks = trial.leaks(root_is_open=True)
+        leaks = trial.leaks()
 
         if with_roles := [caller for caller in others if caller.role]:
             trial.owner.ask(wire.SET_ACL, wire.set_acl("/", plants.CLOSED, -1))
@@ -267,7 +261,7 @@ def test_no_route_gives_more_than_the_client_port(
             assert {("monitor", "dump"), ("monitor", "console_top")} <= admitted
             assert ("backup", "snapshot") in admitted
             assert ("monitor", "snapshot") not in admitted
-            leaks += trial.leaks(root_is_open=False)
+            leaks += trial.leaks()
 
         trial.owner.ask(wire.SET_ACL, wire.set_acl("/", plants.READABLE, -1))
         before = trial.owner.read_all()
@@ -280,7 +274,7 @@ def test_no_route_gives_more_than_the_client_port(
         assert trial.owner.read_all() == before, "a caller without rights has changed the tree"
         trial.ask_all(owners, first)
         trial.ask_all(trial.callers, last)
-        leaks += trial.leaks(root_is_open=False)
+        leaks += trial.leaks()
 
         assert not leaks, "\n".join(leaks)
         asked = {(one.route.method, one.route.path) for one in (*reading, *changing)}

@@ -62,6 +62,7 @@ def settings(admin: int, closed: int, titles: Path) -> dict[str, str]:
         "DigestAuthenticationProvider.superDigest": f"super:{PLANTED}digest=",
         "admin.enableServer": "true",
         "admin.serverPort": str(admin),
+        "role.monitor": "ip:127.0.0.1",
         "audit.enable": "true",
         "metrics.exporters": "otlp,statsd",
         "plugin.metrics.otlp.interval": "1",

@@ -130,8 +130,8 @@ def test_the_probe_finds_the_plants_of_an_open_server(tmp_path: Path) -> None:
         expected = {
             f"{servers.port} client": {"nameQtopQ", "valueQopenQ"},
             f"{servers.port} words": {"nameQephemeralQ", "nameQwatchedQ", plants.TENANT},
-            f"{admin} http": {"nameQephemeralQ", "valueQopenQ", "valueQclosedQ"},
-            f"{metrics} http": {"nameQtopQ", "nameQchildQ", plants.OWNER, plants.TENANT},
+            f"{admin} http": {"nameQtopQ", "valueQopenQ"},
+            f"{metrics} http": {"nameQtopQ", plants.TENANT},
         }
         found: dict[str, set[str]] = {}
 

@@ -55,8 +55,7 @@ def keys_of(found: list[risks.Risk]) -> dict[str, str]:
             "admin.reading.auth",
             "C",
         ),
-        ("clientPort=1\nadmin.serverAddress=0.0.0.0", "admin.restore.enabled", "F"),
-        ("clientPort=1\nadmin.snapshot.enabled=false", "admin.restore.enabled", "D"),
+        ("clientPort=1\nadmin.serverAddress=0.0.0.0", "admin.weak.schemes", "D"),
         (f"clientPort=1\n{NO_TREES}", "admin.weak.schemes", "B"),
         (f"clientPort=1\nadmin.serverAddress=::\n{NO_TREES}", "admin.weak.schemes", "C"),
         (
@@ -66,7 +65,6 @@ def keys_of(found: list[risks.Risk]) -> dict[str, str]:
         ),
         ("clientPort=1", "audit.enable", "B"),
         ("clientPort=1\nsessionRequireClientSASLAuth=true", "roles.required", "B"),
-        ("clientPort=1\nrole.monitor=ldap:@ops", "roles.required", "B"),
         ("clientPort=1\nmaxClientCnxns=0", "maxClientCnxns", "B"),
     ],
 )
@@ -110,7 +108,7 @@ HTTPS = f"{PROMETHEUS}metricsProvider.httpPort=-1\nmetricsProvider.httpsPort=2\n
 @pytest.mark.parametrize(
     ("text", "found"),
     [
-        (LOOPBACK, {"clientPort": "D", "admin.restore.enabled": "D"}),
+        (LOOPBACK, {"clientPort": "D", "admin.weak.schemes": "B"}),
         (f"{LOOPBACK}admin.enableServer=false", {"clientPort": "D"}),
         (f"{LOOPBACK}admin.weak.schemes=ip,digest", {"clientPort": "D"}),
         (f"{LOOPBACK}admin.forceHttps=true\nadmin.needClientAuth=true", {"clientPort": "D"}),

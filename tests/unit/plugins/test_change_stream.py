@@ -167,11 +167,18 @@ def stream(tmp_path: Path) -> Iterator[ChangeStream]:
 
 
 def told(
-    stream: ChangeStream, count: int, *, readable: Sequence[bytes | None] = (None,), **query: str
+    stream: ChangeStream,
+    count: int,
+    *,
+    readable: Sequence[bytes | None] = (None,),
+    has_role: bool = True,
+    **query: str,
 ) -> list[tuple[str, str, Any]]:
     """The first `count` events of a reader: name, id, data."""
     (page,) = stream.pages()
-    request = PageRequest(query, {}, (), lambda acl, path="": acl in readable)
+    request = PageRequest(
+        query, {}, (), lambda acl, path="": acl in readable, lambda acl, path="": has_role, has_role
+    )
     body = page.answer(request).body
     found: list[tuple[str, str, Any]] = []
     text = b""
@@ -218,6 +225,14 @@ def test_a_hole_in_the_log_is_a_gap(stream: ChangeStream) -> None:
     assert told(stream, 1, after="1") == [("gap", "0x4", {"upto": "0x4"})]
     stream.on_commit([commit(1 << 32, Change("create", "/c", b""))])
     assert told(stream, 1, after="4")[0][1] == "0x100000000"
+
+
+def test_a_reader_that_may_not_read_the_past_gets_a_gap_for_what_it_has_missed(
+    stream: ChangeStream,
+) -> None:
+    stream.on_commit([commit(n, Change("create", f"/n{n}", b"secret")) for n in range(1, 4)])
+    assert told(stream, 1, has_role=False, after="0x1") == [("gap", "0x3", {"upto": "0x3"})]
+    assert told(stream, 1, after="0x1")[0][:2] == ("change", "0x2")
 
 
 def test_a_history_that_is_given_up_is_a_gap_for_everyone(stream: ChangeStream) -> None:

@@ -76,7 +76,11 @@ def found(settings):
         ("superUser=ann", "superUser", "unusable_scheme sasl.users"),
         ("superUser.b=digest:ann", "superUser.b", "conflicting_keys superDigest"),
         ("superUser.b=oidc:@admins", "superUser.b", "unusable_scheme plugin"),
-        ("role.monitor=ldap:@ops", "roles.required", "missing_key"),
+        (
+            "role.monitor=ldap:@ops enforce.auth.enabled=true enforce.auth.schemes=ldap",
+            "roles.required",
+            "missing_key",
+        ),
         ("admin.reading.auth=true", "roles.required", "missing_key"),
         ("4lw.operators=ops", "4lw.operators", "ignored_key roles.required"),
     ],
@@ -95,7 +99,8 @@ def test_a_contradiction_names_its_key(settings, key, said):
         f"{ONLY_SASL} admin.weak.schemes=ip,digest",
         f"{ROLES} {HTTPS} role.admin=x509:CN=a,ldap:@b,ip:10.0.0.1",
         f"{TLS}=want {TENANT}=x509:CN=a",
-        "roles.required=false role.monitor=ldap:@ops",
+        "roles.required=false admin.reading.auth=true",
+        "role.monitor=ldap:@ops",
     ],
 )
 def test_settings_that_agree_are_not_reported(settings):

@@ -359,20 +359,17 @@ PAGE = {"Origin": "https://other.example"}
 @pytest.mark.parametrize(
     ("address", "headers", "public", "shown"),
     [
-        ("127.0.0.1", {}, "false", True),
-        ("::ffff:127.0.0.1", {"Host": "localhost:7000"}, "false", True),
-        ("127.0.0.1", {"Host": "other.example"}, "false", False),
-        ("127.0.0.1", {"X-Forwarded-For": "10.0.0.9"}, "false", False),
+        ("127.0.0.1", {}, "false", False),
         ("10.0.0.9", {"Host": "zk1.example:7000"}, "false", False),
         ("10.0.0.9", {"Host": "zk1.example:7000"}, "true", True),
         ("127.0.0.1", PAGE, "true", None),
         ("127.0.0.1", {"Origin": "null"}, "true", None),
     ],
 )
-def test_paths_users_and_sessions_are_for_scrapers_of_this_machine(
+def test_paths_users_and_sessions_are_not_for_scrapers_without_a_certificate(
     address: str, headers: dict[str, str], public: str, shown: bool | None
 ) -> None:
-    """...or for all, by a key. Any name of the server will do: Prometheus may know another one.
+    """...unless a key says so. Any name of the server will do: Prometheus may know another one.
     None: refused."""
     metrics = Metrics()
     metrics.gauge("znode_count", lambda: 7)

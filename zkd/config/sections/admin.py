@@ -137,8 +137,8 @@ class AdminSettings:
         "role.monitor",
         MEMBERS,
         (),
-        "Users and groups, as SCHEME:ID, who may read states, metrics, settings and connections "
-        "on the admin port without permissions on /.",
+        "Users and groups, as SCHEME:ID, who may read states, metrics, settings and sessions on "
+        "the admin port, and the history of the znodes that they may read.",
         reloadable=True,
     )
     role_backup: tuple[RoleMember, ...] = own(

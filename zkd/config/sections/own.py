@@ -350,10 +350,9 @@ class OwnSettings:
         "4lw.loopback.whitelist",
         kinds.NAMES,
         frozenset(),
-        "Additional four-letter commands that are allowed from 4lw.loopback.networks. If clients "
-        "must authenticate, dump requires a certificate unless a whitelist explicitly allows it.",
-        default_text="unset: the read-only commands with short responses are allowed, unless "
-        "4lw.commands.whitelist is set",
+        "Additional four-letter commands that are allowed from 4lw.loopback.networks.",
+        default_text="unset: the read-only commands that show no path and no session ID are "
+        "allowed, unless 4lw.commands.whitelist is set",
         reloadable=True,
     )
     four_letter_loopback_networks: tuple[kinds.Network, ...] = own(

@@ -80,6 +80,11 @@ def refresh_tree_file(
 ) -> None:
     """Wait until the tree file has all changes older than `age_s`, for a reader that does not
     replay the log. Gives up after `within_s`, or if storage is stopped or does not answer."""
+    try_refresh(config, within_s, age_s)
+
+
+def try_refresh(config: Config, within_s: float, age_s: float) -> bool:
+    """Wait as `refresh_tree_file` does, and return whether the file has the changes."""
     deadline = time.monotonic() + within_s
 
     def ask_storage(query: Query) -> Reply:
@@ -93,6 +98,8 @@ def refresh_tree_file(
         while answer.get("tree_zxid", zxid) < zxid:
             time.sleep(FLUSH_POLL_S)
             answer = ask_storage(Statistics())
+        return bool(answer)
+    return False
 
 
 def recent_callers(config: Config) -> list[Caller]:

@@ -31,6 +31,7 @@ from zkd.tree.stat import AVERSION, CVERSION, CZXID, MZXID, VERSION, owner
 SKIP: Final = "skip"
 EPHEMERAL: Final = "ephemeral"
 OMITTED: Final = "omitted"
+HIDDEN_CHILDREN: Final = "hidden_children"
 UNREADABLE: Final = "unreadable"
 UNWRITABLE: Final = "unwritable"
 NOT_EMPTY: Final = "not_empty"
@@ -52,12 +53,13 @@ _TTL_FLAGS: Final = 5
 class User:
     """The permissions of the user for whom a plan is reduced.
 
-    `may` says whether an ACL grants permissions for a path. `may_read_deleted` says whether the
-    user may read a deleted znode that had this path and this ACL. It is None if the user sees no
-    deleted znodes, not even their names.
+    `may` says whether an ACL grants permissions for a path. `may_read_past` says whether the user
+    may read a past state of the znode that had this path and this ACL. `may_read_deleted` says the
+    same of a deleted znode. It is None if the user sees no deleted znodes, not even their names.
     """
 
     may: Callable[[bytes | None, int, str], bool]
+    may_read_past: Callable[[str, bytes | None], bool]
     may_read_deleted: Callable[[str, bytes | None], bool] | None
 
     def may_read(self, path: str, present: NamedNode | None, past: NamedNode | None) -> bool:
@@ -67,7 +69,10 @@ class User:
         if past is None:
             return True
         if present is not None and _is_same_znode(present, past):
-            return self.may(past.acl, Perm.READ, path)
+            is_unchanged = (past.stat[MZXID : MZXID + 8], past.acl) == (
+                present.stat[MZXID : MZXID + 8], present.acl,
+            )  # fmt: skip
+            return is_unchanged or self.may_read_past(path, past.acl)
         return self.may_read_deleted is not None and self.may_read_deleted(path, past.acl)
 
 
@@ -133,6 +138,10 @@ class Reducer:
         self._compared = 0
         self._listed = {parent_and_name(top)[0]}
         """The znodes whose children the user may know."""
+        self._listed_then: set[str] = set()
+        """The znodes whose deleted children the user may know."""
+        self._with_hidden: set[str] = set()
+        """The other znodes that have lost a child which does not return."""
         self._occupied: set[str] = set()
         """The znodes that keep a child."""
         self._acls: dict[str, bytes | None] = {}
@@ -150,6 +159,8 @@ class Reducer:
         now, then = (None if row is None else row.node for row in (present, past))
         if parent in self._listed and self._user.may_read(path, now, then):
             self._listed.add(path)
+            if then is not None and self._user.may_read_past(path, then.acl):
+                self._listed_then.add(path)
             if now is not None and then is not None and self._has_other_type(now, then):
                 self._skip(path, OTHER_TYPE)
             if self._op == UNDO_CREATE:
@@ -157,8 +168,10 @@ class Reducer:
             if self._op is not None:
                 return present is None or past is None
             return self._only_missing and present is not None
-        if parent in self._listed and (now is not None or self._user.may_read_deleted is not None):
+        if parent in self._listed and now is not None:
             self._skip(path, UNREADABLE)
+        elif parent in self._listed and self._user.may_read_deleted is not None:
+            self._skip_deleted(path, UNREADABLE)
         if present is not None:
             self._occupied.add(parent)
         return True
@@ -183,9 +196,18 @@ class Reducer:
             self._skip(path, EPHEMERAL)
         for path in past_ephemerals if self._user.may_read_deleted and not self._op else ():
             if parent_and_name(path)[0] in self._listed and self._present.node(path) is None:
-                self._skip(path, EPHEMERAL)
+                self._skip_deleted(path, EPHEMERAL)
         self._plan.counters += self._counters()
         return self._plan
+
+    def _skip_deleted(self, path: str, reason: str) -> None:
+        """Report a deleted znode that does not return, by its parent if its name is hidden."""
+        parent = parent_and_name(path)[0]
+        if parent in self._listed_then:
+            self._skip(path, reason)
+        elif parent not in self._with_hidden:
+            self._with_hidden.add(parent)
+            self._skip(parent, HIDDEN_CHILDREN)
 
     def _create(self, path: str) -> None:
         parent = parent_and_name(path)[0]

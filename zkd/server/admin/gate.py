@@ -5,6 +5,10 @@ znodes also asks the requester about each ACL. One rule underlies both: `world:a
 clients of this server, so it counts only for a requester that the client port would accept.
 A role replaces the permissions on the root that a need asks for, and never an ACL of a znode.
 With `roles.required`, those permissions count for nothing: only the role and the superuser pass.
+
+The client port shows neither the past nor other clients, so `world:anyone` opens neither. Any
+client can also rewrite an open ACL, so no present ACL replaces a role for them on an open server.
+whole_tree.py has the further check of the needs that concern every znode.
 (`Commands.handleAuthorization`; CVE-2025-58457 was that nobody looked)
 """
 
@@ -30,9 +34,12 @@ Grants = Callable[[bytes | None, int, Identities, str], bool]
 
 UNKNOWN: Final = acls.encode([(0, "world", "anyone")])
 """Stands for an ACL that is not known. It grants nothing, so only the superuser passes."""
+NAMELESS: Final = frozenset({"world", "ip"})
+"""The schemes whose ACL entries name nobody. All users of a host or a proxy share an address."""
 VERDICTS_MAX: Final = 4096
 """How many verdicts on ACLs one caller remembers."""
 LATE: Final = "An authentication plugin timed out. Try again."
+BY_LINK: Final = "To sign in as the operator, open the link in `dataDir/console.url` on the server."
 STATUSES: Final = {
     "login_required": 401,
     "login_failed": 401,
@@ -60,27 +67,27 @@ class Need(Enum):
     NUMBERS = auto()
     """States and numbers: a login and READ on the root, but only with `admin.reading.auth`."""
     STATUS = auto()
-    """Settings and connections: with logins, a login and READ on the root."""
+    """The state of the server in detail: with logins, a login and READ on the root."""
     RESET = auto()
     """Resets of statistics, and the trace mask: as STATUS, but for another role."""
-    ROOT = auto()
-    """READ on the root; with logins, also a login."""
+    CLIENTS = auto()
+    """Session IDs, users, and the paths that clients or settings name: `Requester.sees_clients`."""
     ACLS = auto()
     """With logins, a login. The route checks the ACL of each znode that it shows."""
     WRITE = auto()
     """A login and `console.write`. The route checks the ACL of each znode that it changes."""
     SNAPSHOT = auto()
-    """As ALL, but for another role."""
+    """As ALL, but for another role, and reading is enough below the root."""
     CLOSE = auto()
     """ALL and `console.write`."""
     ALL = auto()
-    """A login and all permissions on the root."""
+    """A login and all permissions on every znode."""
 
 
 ROLES: Final = {
     Need.NUMBERS: Role.MONITOR,
     Need.STATUS: Role.MONITOR,
-    Need.ROOT: Role.MONITOR,
+    Need.CLIENTS: Role.MONITOR,
     Need.SNAPSHOT: Role.BACKUP,
     Need.RESET: Role.ADMIN,
     Need.CLOSE: Role.ADMIN,
@@ -150,7 +157,7 @@ class Requester:
     @cached_property
     def role(self) -> Role | None:
         """The highest role that names the caller. Like an ACL entry that names the caller, a role
-        counts for every login, and proves none."""
+        counts for every login, and proves none. An address or a certificate needs no login."""
         config = self._config
         for role, members, perms in (
             (Role.ADMIN, config.role_admin, Perm.ALL),
@@ -158,7 +165,7 @@ class Requester:
             (Role.MONITOR, config.role_monitor, Perm.READ),
         ):
             acl = acls.encode((perms, one.scheme, one.id) for one in members)
-            if self.signed and self._by_name(acl, perms, ROOT):
+            if self._by_name(acl, perms, ROOT):
                 return role
         return None
 
@@ -172,10 +179,19 @@ class Requester:
         return self.has_role(role) or (bool(self.signed) and self._each(UNKNOWN, Perm.READ, ROOT))
 
     def sees_clients(self) -> bool:
-        """Whether the caller may learn who has changed a znode or holds a lock."""
-        if self._config.roles_required:
-            return self.acts_as(Role.MONITOR)
-        return self.may(self.root_acl(), Perm.READ, ROOT)
+        """Whether the caller may learn the sessions, users and addresses of clients. Where logins
+        are required, READ on the root replaces the role for a login that cannot be invented."""
+        if self._is_operator:
+            return True
+        if self._config.roles_required or not login_required(self._config):
+            return False
+        root = self.root_acl()
+        is_known = bool(self.schemes - UNPROVED) or self.is_named_in(root)
+        return is_known and self.may(root, Perm.READ, ROOT)
+
+    @cached_property
+    def _is_operator(self) -> bool:
+        return self.acts_as(Role.MONITOR)
 
     def may(self, acl: bytes | None, perms: int, path: str) -> bool:
         """Whether an ACL grants all of `perms` in a request for `path`."""
@@ -201,9 +217,27 @@ class Requester:
         return all(self._grants(acl, bit, self.identities, path) for bit in bits)
 
     def may_read(self, *every: bytes | None, path: str) -> bool:
-        """Whether each of these ACLs grants READ. An old value is governed by two: the ACL that its
-        znode had then, and the last ACL of that znode."""
+        """Whether each of these ACLs grants READ."""
         return all(self.may(acl, Perm.READ, path) for acl in every)
+
+    def may_read_past(self, then: bytes | None, *later: bytes | None, path: str) -> bool:
+        """Whether the caller may read a past state of a znode, which had the ACL `then`. All ACLs
+        must grant READ. Without a role, `then` must also name the caller. A later ACL cannot do
+        that, because anyone can add a name to an open ACL."""
+        if not self.may_read(then, *later, path=path):
+            return False
+        if self._is_operator:
+            return True
+        named = [entry for entry in acls.parse(then) if entry[1] not in NAMELESS]
+        return bool(named) and self._each(acls.encode(named), Perm.READ, path)
+
+    def may_read_open_past(self) -> bool:
+        """Whether the caller may read the past of a znode whose ACL did not name it."""
+        return self._is_operator
+
+    def may_read_all_past(self) -> bool:
+        """Whether the caller may read the past of a znode whatever its ACLs were."""
+        return self._is_operator and self.may_read_everything()
 
     def is_named_in(self, acl: bytes | None) -> bool:
         """Whether an entry other than `world:anyone` grants READ to the caller's login."""
@@ -266,6 +300,11 @@ def admit(config: Config, need: Need | None, caller: Requester) -> None:
         if caller.acts_as(required):
             return
         raise Denied("no_auth", f"This requires role.{required}.")
+    if need is Need.CLIENTS:
+        if caller.sees_clients():
+            return
+        code = "no_auth" if caller.signed else "login_required"
+        raise Denied(code, "This shows other clients.", f"It requires role.monitor. {BY_LINK}")
     checks_acls = need in (Need.ACLS, Need.WRITE)
     if checks_acls and (client_port_accepts(config, caller.schemes) or caller.is_proved):
         return

@@ -13,7 +13,7 @@ import mmap
 import os
 import re
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -31,8 +31,9 @@ from zkd.plugins.provider_metrics import families_in
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.descriptors import open_files_max
 from zkd.telemetry.metrics.loop_stalls import Stalls
+from zkd.telemetry.metrics.namespace_writes import OTHER
 from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
-from zkd.telemetry.metrics.render import families
+from zkd.telemetry.metrics.render import families, is_by_namespace
 from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, MetricType
 
 STARTS_NAME: Final = "process-starts.json"
@@ -174,6 +175,18 @@ def as_families(
             same = samples.keys() == family.samples.keys()
             result.append(family if same else replace(family, samples=samples))
     return result
+
+
+def with_hidden_namespaces(
+    found: list[MetricFamily], listed: Callable[[set[str]], set[str]]
+) -> list[MetricFamily]:
+    """Set `hidden_labels`. `listed` selects the namespaces that every client can list."""
+    by_namespace = {one.name: one for one in found if is_by_namespace(one.name, one.label)}
+    names = {name for family in by_namespace.values() for name in family.samples}
+    hidden = frozenset(names - listed(names) - {OTHER})
+    return [
+        replace(one, hidden_labels=hidden) if one.name in by_namespace else one for one in found
+    ]
 
 
 # -- counters that do not fall when a process is silent or restarts --------------------------------

@@ -36,7 +36,13 @@ from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.member_answers import Answering
 from zkd.server.admin.member_reports import MemberState
-from zkd.server.admin.metrics import AdminMetrics, CounterTotals, as_families, process_families
+from zkd.server.admin.metrics import (
+    AdminMetrics,
+    CounterTotals,
+    as_families,
+    process_families,
+    with_hidden_namespaces,
+)
 from zkd.server.admin.observers import ObservedLog, ObserverRunner, pages_of
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.snapshots import Snapshots
@@ -330,9 +336,11 @@ class Admin:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)
         others = observers.metrics() if (observers := self.observers) is not None else []
-        return as_families(
+        found = as_families(
             dumps, len(answers.missing), [*process_families(dumps, os.getppid()), *others]
         )
+        answering = [name for name in self.views.frontends.names if name in answers.by_name]
+        return with_hidden_namespaces(found, partial(self.views.frontends.listed, answering[:1]))
 
     def _observer_lags(self) -> dict[str, int]:
         """How many transactions each observer is behind."""

@@ -126,12 +126,14 @@ class Snapshots:
             zxid: int = self._run({"verify": str(path), "other_ensemble": other_ensemble})["zxid"]
             return zxid
 
-    def put_back(self, path: Path, *, delete_ephemerals: bool = False) -> tuple[int, str]:
+    def put_back(
+        self, path: Path, confirm: Callable[[], None], *, delete_ephemerals: bool = False
+    ) -> tuple[int, str]:
         """Replace the ensemble's tree with a snapshot's tree, while the ensemble serves
         (rewriting.py).
 
         Return the zxid at which the trees were equal, and the path of a snapshot of the previous
-        tree. Raises OperatorError.
+        tree. `confirm` is called before the first write, and may raise. Raises OperatorError.
         """
         from zkd.ops.local.rewriting import RestoreSession
 
@@ -139,6 +141,7 @@ class Snapshots:
             session = RestoreSession(self._runtime_dir())  # can it be done?
             session.close()
             before = self._take_all_up_to(session.zxid)
+            confirm()
             self._log.warning("restore.begins", snapshot=str(path), before=before)
             job = {"restore": str(path), "live": before, "runtime_dir": str(self._runtime_dir())}
             with self._one:

@@ -236,7 +236,7 @@ class SnapshotReader:
         if magic != SNAPSHOT_MAGIC:
             raise FormatError("not an Apache ZooKeeper snapshot", name)
         self.sessions = dict(read_sessions(source))
-        self._acls = read_acls(source)
+        self.acls = read_acls(source)
 
         self.digest: ZxidDigest | None = None
         """The tree's digest; None if the file has none or `nodes` has not ended."""
@@ -246,7 +246,7 @@ class SnapshotReader:
     def nodes(self) -> Iterator[NodeRow]:
         """Yield the znodes, parents first, then verify the checksums. Call this only once."""
         source = self._source
-        yield from read_nodes(source, self._acls, self._unknown_acl)
+        yield from read_nodes(source, self.acls, self._unknown_acl)
         self._seal()
         if source.has(_DIGEST.size):
             zxid, version, digest = _DIGEST.unpack(source.take(_DIGEST.size))

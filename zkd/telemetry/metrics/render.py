@@ -264,11 +264,14 @@ def _shown(spec: Spec, value: Any) -> Value:
 NAMING_LABELS: Final = frozenset({"path", "session", "tenant", "user"})
 
 
+def is_by_namespace(metric: str, label: str) -> bool:
+    """Whether the values of this metric's label are the names of top-level znodes."""
+    return label == "namespace" or metric.endswith("_per_namespace")
+
+
 def has_names(metric: str, label: str) -> bool:
     """Whether the values of this metric's label are names of znodes, users, sessions or tenants."""
-    return (
-        label in NAMING_LABELS or metric.startswith("zkd_top_") or metric.endswith("_per_namespace")
-    )
+    return label in NAMING_LABELS or metric.startswith("zkd_top_") or is_by_namespace(metric, label)
 
 
 def without_names(merged: dict[str, Any]) -> dict[str, Any]:

@@ -111,13 +111,15 @@ _STORM_TEXTS: Final = {
     "log.slow_commit": "{count} slow fsyncs within {span} s, the slowest {ms} ms",
     "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op} {path}",
 }
-_WITHOUT_PATHS: Final = {
+_NAMELESS: Final = {
     "request.slow": "a slow request: {op} took {ms} ms",
     "tree.damaged": "damaged data; the server's log says where",
+    "session.expired": "a session expired",
 }
-"""The events whose text names a znode, each with a text that does not."""
-_STORMS_WITHOUT_PATHS: Final = {
+"""The events whose text names a znode or a session, each with a text that does not."""
+_NAMELESS_STORMS: Final = {
     "request.slow": "{count} slow requests within {span} s, the slowest {ms} ms: {op}",
+    "session.expired": "{count} sessions expired within {span} s",
 }
 _LOST: Final = {
     "connection_lost": "is gone or has closed the connection",
@@ -200,12 +202,13 @@ def latest_events(data_dir: Path) -> tuple[list[TimelineEvent], list[TimelineEve
     return [entry for entry in parse_events(end) if entry.kind != "request"], slow
 
 
-def text_without_paths(event: TimelineEvent) -> str:
-    """The text of an event for a reader from whom ACLs may hide znodes."""
-    if event.event not in _WITHOUT_PATHS:
+def text_for(event: TimelineEvent, *, with_paths: bool, with_sessions: bool) -> str:
+    """The text of an event for a reader who may not see every path, or no session ID."""
+    is_shown = with_sessions if event.event == "session.expired" else with_paths
+    if is_shown or event.event not in _NAMELESS:
         return event.text
     try:
-        return _filled(event, _WITHOUT_PATHS, _STORMS_WITHOUT_PATHS)
+        return _filled(event, _NAMELESS, _NAMELESS_STORMS)
     except KeyError:
         return event.event
 

@@ -27,7 +27,6 @@ from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
 from zkd.base.units import hexadecimal
 from zkd.config.servers import OBSERVER
-from zkd.config.words import withheld_from_strangers
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import average, flatten, java_number, without_names
 from zkd.telemetry.status.answers import (
@@ -97,14 +96,12 @@ def parts(word: str) -> frozenset[Part]:
     return _PARTS.get(word, frozenset())
 
 
-def allowed(word: str, config: Config, peer_address: str, *, stranger: bool = False) -> bool:
+def allowed(word: str, config: Config, peer_address: str) -> bool:
     """Whether a client at this numeric address may send this word.
 
     `4lw.commands.whitelist` counts for everybody; without that key the harmless words are for
-    loopback alone (`zkd.config` has the rule). `stranger`: see `zkd.config.words.is_stranger`.
+    loopback alone (`zkd.config` has the rule).
     """
-    if stranger and word in withheld_from_strangers(config):
-        return False
     return config.four_letter_allowed(word, peer_address)
 
 

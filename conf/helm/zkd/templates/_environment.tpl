@@ -20,7 +20,7 @@ autopurge.{{ $key }}: {{ toJson $value }}
 {{- end }}
 {{- with .Values.fourlwCommandsWhitelist }}
 4lw.commands.whitelist: {{ nospace . | quote }}
-4lw.loopback.whitelist: srvr,mntr,ruok,isro,conf,cons,stat,dirs,envi,hash,lead,wchs
+4lw.loopback.whitelist: srvr,mntr,ruok,isro,conf,stat,dirs,envi,hash,lead,wchs
 {{- end }}
 {{- if .Values.metrics.enabled }}
 metricsProvider.className: prometheus

@@ -54,8 +54,11 @@ class Rows:
 
 
 def reduced(present, past, top="/", *, deleted=may_read_deleted, only_missing=False, **options):
+    past_rule = options.pop("past_rule", lambda path, acl: may(acl, 1, path))
     trees = Rows(present), Rows(past), TreeSettings()
-    reducer = Reducer(User(may, deleted), *trees, top, only_missing=only_missing, **options)
+    reducer = Reducer(
+        User(may, past_rule, deleted), *trees, top, only_missing=only_missing, **options
+    )
     found = Difference(*trees, Path(":memory:"), top, reducer.leaves, keeps_types=True)
     parts = list(found.parts())
     plan = SimpleNamespace(parts=lambda: parts, omitted=found.omitted, ephemerals=found.ephemerals)
@@ -219,3 +222,11 @@ def test_a_fingerprint_covers_the_zxid_the_written_steps_and_the_versions_only()
         at for at in range(68) if fingerprint(stat=(1 << 8 * at).to_bytes(68, "little")) != plain
     ]
     assert covered == [*range(16), *range(40, 44)], "czxid, mzxid and aversion"
+
+
+def test_the_names_of_deleted_znodes_need_the_past_of_their_parent():
+    past = {"/secret": PLAIN, "/held": HELD}
+    named = reduced({}, past).steps
+    assert {step.path for step in named} == {"/secret", "/held"}
+    hidden = reduced({}, past, deleted=lambda *_: False, past_rule=lambda *_: False).steps
+    assert hidden == [Step("skip", "/", "hidden_children")]

@@ -93,7 +93,7 @@ def test_an_open_root_admits_the_logins_that_the_client_port_accepts(settings, a
 @pytest.mark.parametrize(
     ("settings", "open_needs"),
     [
-        ({}, {Need.NOTHING, Need.NUMBERS, Need.STATUS, Need.RESET, Need.ROOT, Need.ACLS}),
+        ({}, {Need.NOTHING, Need.NUMBERS, Need.STATUS, Need.RESET, Need.ACLS}),
         (SASL, {Need.NOTHING, Need.NUMBERS}),
         (CERTIFICATE, {Need.NOTHING, Need.NUMBERS}),
         (enforced("badge"), {Need.NOTHING, Need.NUMBERS}),
@@ -122,7 +122,7 @@ def test_a_role_counts_as_an_entry_that_names_the_caller_and_proves_nothing(sett
 def test_required_roles_are_not_replaced_by_the_acl_of_the_root(settings):
     roles = {f"role.{role}": f"sasl:{role}" for role in Role}
     config = load(None, settings | roles | {"roles.required": "true", "console.write": "true"})
-    monitor = {Need.NUMBERS, Need.STATUS, Need.ROOT}
+    monitor = {Need.NUMBERS, Need.STATUS, Need.CLIENTS}
     anyone = {Need.NOTHING, Need.ACLS, Need.WRITE}
     for root in (None, acls.encode([(31, "sasl", "eve")])):
         for signed, wanted in (
@@ -193,15 +193,17 @@ def test_closing_a_session_needs_all_permissions_on_the_root():
 def test_an_old_value_needs_both_of_its_acls():
     ann = caller(load(None), ("sasl", "ann"))
     own, other = (acls.encode([(1, "sasl", name)]) for name in ("ann", "bob"))
-    assert ann.may_read(own, None, path="/a")
-    assert not ann.may_read(own, other, path="/a")
-    assert not ann.may_read(other, own, path="/a")
+    assert ann.may_read_past(own, None, path="/a")
+    assert not ann.may_read_past(own, other, path="/a")
+    assert not ann.may_read_past(other, own, path="/a")
+    assert not ann.may_read_past(None, own, path="/a"), "anyone can add a name to an open ACL"
+    assert not ann.may_read_past(acls.encode([(1, "ip", "a")]), path="/a")
 
 
-def test_a_role_for_an_address_needs_a_login():
+def test_a_role_for_an_address_needs_no_login():
     config = load(None, {"role.backup": "ip:10.0.0.1"})
     here = (("ip", "10.0.0.1"),)
-    for signed, role in (((), None), (here, "backup")):
+    for signed, role in (((), "backup"), (here, "backup")):
         assert Requester(config, grants, lambda: UNKNOWN, signed, here).role == role
 
 
@@ -252,7 +254,7 @@ def test_every_route_of_the_table_is_found_and_declares_a_need():
         assert isinstance(route.need, Need), route
         assert route in paths.find(route.path.format(id="0x1", name="x", file="a/b.js"))[0]
     assert paths.find("/commands%2Fdump")[0] == paths.find("/api/v1/sessions/1/2")[0] == []
-    assert paths.find("/commands/%64ump")[0][0].need is Need.STATUS
+    assert paths.find("/commands/%64ump")[0][0].need is Need.CLIENTS
 
 
 def test_guesses_come_back_with_time_and_right_passwords_cost_none():

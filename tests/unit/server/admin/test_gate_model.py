@@ -13,6 +13,7 @@ from zkd.tree import acl as acls
 
 READ, ALL = 1, 31
 SUPER = ("super", "")
+NAMELESS = ("world", "ip")
 CERTIFICATE = {"secureClientPort": "2281", "ssl.clientAuth": "need"}
 SASL = {"sessionRequireClientSASLAuth": "true"}
 
@@ -48,7 +49,7 @@ NEEDS = {
     Need.NUMBERS: ("monitor", READ, "with admin.reading.auth"),
     Need.STATUS: ("monitor", READ, "with logins"),
     Need.RESET: ("admin", READ, "with logins"),
-    Need.ROOT: ("monitor", READ, "with logins"),
+    Need.CLIENTS: ("monitor", READ, "with logins"),
     Need.ACLS: (None, READ, "with logins"),
     Need.WRITE: (None, READ, "to write"),
     Need.SNAPSHOT: ("backup", ALL, "always"),
@@ -131,7 +132,7 @@ class Caller:
         is_vouched &= bool(self.rights(self.root, "/", world=False) & READ)
         self.is_proved = bool(self.signed) and (server.trusts(self.schemes) or is_vouched)
         held = [role for role, who in server.members.items() if self.is_one(who, "/")]
-        self.role = held[-1] if held and self.signed else None
+        self.role = held[-1] if held else None
 
     def is_one(self, who, path):
         in_zone = who == ("zone", path) and "zone" in self.schemes
@@ -153,6 +154,19 @@ class Caller:
     def has(self, role):
         return role is not None and RANKS.index(self.role) >= RANKS.index(role)
 
+    def sees_clients(self):
+        server, root = self.server, self.root
+        if self.has("monitor") or server.requires_roles or not server.with_logins:
+            return self.has("monitor")
+        is_named = any(own & READ and tuple(who) in self.signed for own, *who in acls.parse(root))
+        return bool(self.schemes - {"ip", "digest"} or is_named) and self.may(root, READ, "/")
+
+    def may_read_past(self, then, last, path):
+        entries = [(own, tuple(who)) for own, *who in acls.parse(then) if who[0] not in NAMELESS]
+        is_named = any(own & READ and self.is_one(who, path) for own, who in entries)
+        may_read = self.may(then, READ, path) and self.may(last, READ, path)
+        return may_read and (is_named or self.has("monitor"))
+
     def verdict(self, need):
         server, (role, perms, login) = self.server, NEEDS[need]
         by_role_alone = server.requires_roles and role
@@ -167,7 +181,9 @@ class Caller:
             return "login_required"
         if by_role_alone:
             return "ok" if self.has(role) else "no_auth"
-        if not needs_login and need not in (Need.ROOT, Need.WRITE, Need.CLOSE):
+        if need is Need.CLIENTS:
+            return "ok" if self.sees_clients() else "no_auth" if self.signed else "login_required"
+        if not needs_login and need not in (Need.WRITE, Need.CLOSE):
             return "ok"
         if role is None and (server.accepts(self.schemes) or self.is_proved):
             return "ok"
@@ -218,16 +234,15 @@ def test_each_need_admits_the_callers_of_the_model(port):
             assert gate.meets(config, need, caller) is (wanted == "ok")
             if wanted == "no_auth":
                 assert (f"role.{role}" in str(denied)) is (role is not None)
-                if not (role and model.server.requires_roles):
+                if not (role and model.server.requires_roles) and need is not Need.CLIENTS:
                     check_explanation(denied, model, model.root, perms, "/", "/")
 
 
 @pytest.mark.parametrize("port", range(len(CLIENT_PORTS)))
 def test_each_acl_grants_what_the_model_grants(port):
     for chance, model in callers(port):
-        caller, by_roles = model.requester(), model.server.requires_roles
-        sees = model.has("monitor") if by_roles else model.may(model.root, READ, "/")
-        assert caller.sees_clients() is sees
+        caller = model.requester()
+        assert caller.sees_clients() is model.sees_clients()
         assert caller.may_read_everything() is model.may(gate.UNKNOWN, READ, "")
         for _ in range(4):
             acl, other = some_acl(chance), some_acl(chance)
@@ -238,6 +253,9 @@ def test_each_acl_grants_what_the_model_grants(port):
                 check_explanation(denied, model, acl, perms, "/a", child or "/a")
             both = model.may(acl, READ, "/a") and model.may(other, READ, "/a")
             assert caller.may_read(acl, other, path="/a") is both
+            assert caller.may_read_past(acl, other, path="/a") is model.may_read_past(
+                acl, other, "/a"
+            )
             named = [(own, tuple(who)) for own, *who in acls.parse(acl) if who[0] != "world"]
             is_named = any(own & READ and who in model.signed for own, who in named)
             assert caller.is_named_in(acl) is (is_named or (SUPER in model.signed and bool(named)))
@@ -274,15 +292,16 @@ def test_required_roles_leave_the_words_to_the_listed_certificates(operators, ad
 
 
 @pytest.mark.parametrize(
-    ("settings", "withheld"),
+    ("settings", "listed"),
     [
-        ({}, {"dump", "wchc", "wchp"}),
-        ({"4lw.commands.whitelist": "wchc"}, {"dump", "wchp"}),
-        ({"4lw.commands.whitelist": "wchc", "4lw.loopback.whitelist": "dump"}, {"wchp"}),
+        ({}, False),
+        ({"4lw.commands.whitelist": "mntr"}, True),
+        ({"4lw.loopback.whitelist": "mntr"}, True),
+        ({"4lw.loopback.whitelist": "dump"}, False),
     ],
 )
-def test_strangers_get_paths_only_by_a_word_that_a_key_names(settings, withheld):
-    assert words.withheld_from_strangers(load(None, settings)) == withheld
+def test_the_default_of_loopback_whitelists_nothing(settings, listed):
+    assert words.is_whitelisted(load(None, settings), "mntr") is listed
 
 
 def test_only_a_signed_in_superuser_acts_in_a_role_that_has_no_members():

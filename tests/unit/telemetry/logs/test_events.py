@@ -17,7 +17,7 @@ from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import KINDS, Feed
 from zkd.telemetry.logs.event_file import FILE_NAME, EventFileWriter, Queue
 from zkd.telemetry.status import events as timeline
-from zkd.telemetry.status.events import _UNCLEAN, parse_events, read_events, text_without_paths
+from zkd.telemetry.status.events import _UNCLEAN, parse_events, read_events, text_for
 
 INFO = 20
 
@@ -164,8 +164,8 @@ def test_names_of_clients_stay_text() -> None:
     fields = {"op": "SETD", "path": "/a|<b>\x1b[2J\n{ms}", "client": "c", "ms": 5, "password": "x"}
     (event,) = parse_events(b"".join(lines_of((1, "request.slow", fields))))
     assert_facts(event.text, "setData", r"/a|<b>\x1b[2J\n{ms}", " c ", "5 ms")
-    assert_facts(text_without_paths(event), "setData", "5 ms")
-    assert "/a" not in text_without_paths(event)
+    assert_facts(text_for(event, with_paths=False, with_sessions=False), "setData", "5 ms")
+    assert "/a" not in text_for(event, with_paths=False, with_sessions=False)
     assert event.fields["password"] == "***"
     assert r"/a\|\<b\>" in as_markdown([event])
 

@@ -127,6 +127,7 @@ def _judged(
     top = read.action.path
     paths = [path for path, _ in read.traces()]
     closed: set[str] = set()
+    unnamed: set[str] = set()
     with past_acls.opened_acls(call.config, present.zxid, paths, limits.deadline) as acls:
         for path, trace in read.traces():
             now = node_at(present, path)
@@ -135,13 +136,22 @@ def _judged(
                 user = restore_plans.user_of(call, acls, zxid, shows_deleted)
                 if not user.may_read(path, now, node):
                     closed.add(path)
+                if node is not None and not user.may_read_past(path, node.acl):
+                    unnamed.add(path)
     limits.check_time()
     for path in filter(closed.__contains__, reversed(upwards(top))):
         if len(path) > len(limits.wish.path):  # its name is hidden too
             raise ApiError("no_history", NO_ACTION)
         if path == limits.wish.path or present.node(path) is None:
             raise history_routes.closed(path)
-    return _JudgedUser(call.caller.may, (lambda *_: False) if shows_deleted else None, closed)
+    named = set(paths) - unnamed
+
+    def may_read_past(path: str, acl: bytes | None) -> bool:
+        return path in named or call.caller.may_read_open_past()
+
+    return _JudgedUser(
+        call.caller.may, may_read_past, (lambda *_: False) if shows_deleted else None, closed
+    )
 
 
 def _remains(call: Call, remains: Remains, is_visible: Callable[[str], bool]) -> Json:

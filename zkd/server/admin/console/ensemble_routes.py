@@ -30,12 +30,12 @@ from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.samples import typical
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.gate import Need, meets
+from zkd.server.admin.gate import Role
 from zkd.server.admin.own_views import fullest_disk
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
-from zkd.telemetry.status.events import text_without_paths
+from zkd.telemetry.status.events import text_for
 from zkd.telemetry.status.health import FEED, lag
 from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, is_absent, problems
 
@@ -201,7 +201,7 @@ def recent_events(call: Call) -> Json:
     until_ms = call.number("until_ms", TIME_MAX, 0, TIME_MAX)
     limit = call.number("limit", 500, 1, 10_000)
     timeline = views.timeline(chosen_members(call), since_ms, until_ms, limit)
-    with_paths = call.caller.may_read_everything()
+    with_paths, with_sessions = call.caller.may_read_everything(), call.caller.sees_clients()
     return {
         "events": [
             {
@@ -213,7 +213,7 @@ def recent_events(call: Call) -> Json:
                 "kind": event.kind,
                 "event": event.event,
                 "severity": event.severity,
-                "text": event.text if with_paths else text_without_paths(event),
+                "text": text_for(event, with_paths=with_paths, with_sessions=with_sessions),
             }
             for sid, event in timeline.events
         ],
@@ -253,7 +253,7 @@ def runbooks() -> dict[str, dict[str, str]]:
 def backups(call: Call) -> Json:
     """What each member knows of its backups, its snapshots and its history."""
     replies = call.console.reports.get("backups")
-    shows_errors = meets(call.config, Need.SNAPSHOT, call.caller)
+    shows_errors = call.caller.acts_as(Role.BACKUP)
     return {
         "members": [
             {"id": sid} | shown_backups(answer, shows_errors=shows_errors)
@@ -265,7 +265,7 @@ def backups(call: Call) -> Json:
 
 def shown_backups(answer: Json, *, shows_errors: bool) -> Json:
     """Return a member's answer for one caller. An error can name znodes and quote the output of a
-    command, so it is only for callers who may download the whole tree."""
+    command, so it is only for role.backup."""
     shown = dict(answer)
     if backup := shown["backup"]:
         good_ms = backup["good_ms"]

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from zkd.base.bus.queries import Children, ConsoleQuery, SessionConnections, Znodes
+from zkd.base.jute.protocol import Perm
 from zkd.config import Config
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
@@ -14,6 +15,7 @@ from zkd.server.admin.console.visibility import Homes, Visibility, above
 from zkd.server.admin.console.visibility import RawZnode as RawZnode
 from zkd.server.admin.gate import Requester
 from zkd.server.admin.thread_queries import ThreadQueries
+from zkd.tree import acl as acls
 from zkd.tree.paths import ROOT, is_valid
 
 DEPTH_MAX: Final = 64
@@ -81,6 +83,20 @@ class FrontEnds:
             if root is None:
                 raise
             return root[2]
+
+    def listed(self, asked: Sequence[str], names: set[str]) -> set[str]:
+        """The names that every client can list in the root, according to the front-ends `asked`.
+        Raises nothing: without an answer, there are none."""
+        paths = [path for name in sorted(names) if is_valid(path := f"/{name}")]
+        if not (asked and paths):
+            return set()
+        try:
+            rows = self.ask(asked, Znodes([ROOT, *paths[: LOOKUPS_MAX - 1]], 0))[0]
+        except (ApiError, TimeoutError):
+            return set()
+        entries = acls.parse(RawZnode(*rows[ROOT]).acl)
+        is_open = any(scheme == "world" and perms & Perm.READ for perms, scheme, _ in entries)
+        return {path[1:] for path in rows} if is_open else set()
 
     def visibility(self, caller: Requester, paths: Iterable[str]) -> Visibility:
         """Return the caller's visibility of these paths, which must be valid and not too deep."""

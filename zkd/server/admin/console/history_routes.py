@@ -1,10 +1,11 @@
 """The routes that read the history of a znode or a subtree.
 
 Old data needs READ by the ACL of their time, and by the last ACL of their znode: a secret that was
-closed too late stays closed. No ACL of the root exempts a caller, because on a new tree every
-client can change that ACL. A deleted znode also needs DELETE on the nearest znode above it, so that
-whoever has deleted it can find it, or else ADMIN on the root. DELETE opens only the time since its
-znode was created, because whoever creates a znode chooses its ACL.
+closed too late stays closed. Without a role, the first of these ACLs must name the caller. No ACL
+of the root exempts a caller, because on a new tree every client can change that ACL. A deleted
+znode also needs DELETE on the nearest znode above it, so that whoever has deleted it can find it,
+or else ADMIN on the root. DELETE opens only the time since its znode was created, because whoever
+creates a znode chooses its ACL.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
-from zkd.server.admin.gate import UNKNOWN, Denied
+from zkd.server.admin.gate import BY_LINK, NAMELESS, UNKNOWN, Denied
 from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.acl import expand
@@ -39,7 +40,8 @@ from zkd.tree.paths import parent_and_name, upwards
 LIST_WITHIN_S: Final = 2.0
 FIND_WITHIN_S: Final = 5.0
 SETS_ACL: Final = ("create", "setAcl")
-AUTHOR_HIDDEN: Final = "Authors are shown only to users with {}."
+AUTHOR_HIDDEN: Final = "Authors are shown only to users with a role."
+PAST_HIDDEN: Final = "The history requires a role, or a login that the ACL of the znode names."
 DELETED_HIDDEN: Final = (
     "A deleted znode requires the permission `d` on the nearest znode above it, or `a` on /."
 )
@@ -66,7 +68,7 @@ def changes(call: Call) -> Json:
                 break
         shown = _readable(call, timeline, entries, node, is_newest=upto == MAX_ZXID)
         earlier = past.earlier_changes(timeline)
-    is_refusable = node is None and (upto == MAX_ZXID or not call.may_on_root(Perm.ADMIN))
+    is_refusable = upto == MAX_ZXID or (node is None and not _sees_every_deletion(call))
     if entries and not shown and is_refusable:
         raise closed(path)
     senders = authors(call, shown)
@@ -76,6 +78,11 @@ def changes(call: Call) -> Json:
         "earlier_changes": earlier,
         "changes": [_change(change) | by for change, by in zip(shown, senders, strict=True)],
     }
+
+
+def _sees_every_deletion(call: Call) -> bool:
+    """Whether the caller may learn that a znode was deleted, without the right to read it."""
+    return call.caller.may_read_open_past() and call.may_on_root(Perm.ADMIN)
 
 
 def _readable(
@@ -88,7 +95,7 @@ def _readable(
 ) -> list[HistoryEntry]:
     """Return the entries that neither the ACL of their time nor the last ACL of their znode
     hides. `is_newest`: the znode has no later change than these."""
-    if call.caller.may_read_everything():
+    if call.caller.may_read_all_past():
         return entries
     lives: list[list[HistoryEntry]] = []
     for change in reversed(entries):
@@ -101,7 +108,7 @@ def _readable(
         for change in life:
             if change.op in SETS_ACL:
                 then = past_acls.set_by(change)
-            if call.caller.may_read(then, last, path=change.path):
+            if call.caller.may_read_past(then, last, path=change.path):
                 kept.append(change)
     return kept[::-1]
 
@@ -127,11 +134,11 @@ def closed(path: str, *, is_known: bool = True) -> Denied:
     """The refusal of an earlier state."""
     text = (
         f"This requires the `r` permission both in the ACL that {path} had at that time and in its "
-        "latest ACL."
+        "latest ACL. Without a role, the ACL of that time must name you."
     )
     if not is_known:
         text = f"The ACL that {path} had at that time was not found in the history."
-    return Denied("no_auth", f"{text} The superuser and `zkd history` can read it.")
+    return Denied("no_auth", f"{text} The superuser and `zkd history` can read it.", BY_LINK)
 
 
 def _change(change: HistoryEntry) -> Json:
@@ -150,8 +157,7 @@ def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
     """The fields that say who made each change."""
     if call.caller.sees_clients():
         return [_author(change, None) for change in with_authors(changes, call.config)]
-    right = "a role" if call.config.roles_required else "the r permission on /"
-    return [_author(change, AUTHOR_HIDDEN.format(right)) for change in changes]
+    return [_author(change, AUTHOR_HIDDEN) for change in changes]
 
 
 def _author(change: HistoryEntry, why_hidden: str | None) -> Json:
@@ -183,7 +189,7 @@ def znode_at(call: Call) -> Json:
         for step, searched in scanning.backwards(timeline, path, after, zxid):
             if change := next((change for change in step if change.op != "setAcl"), None):
                 is_deleted = change.op == "delete"
-                is_open = is_deleted and call.may_on_root(Perm.ADMIN)
+                is_open = is_deleted and _sees_every_deletion(call)
                 if not is_open:
                     _demand_past(call, timeline, change.zxid - 1 if is_deleted else zxid, node)
                 exists = not is_deleted
@@ -192,7 +198,7 @@ def znode_at(call: Call) -> Json:
                 break
         # The data can be older than the searched changes. No transaction creates the first znodes.
         if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
-            reads_all = call.caller.may_read_everything()
+            reads_all = call.caller.may_read_all_past()
             most = past.TREE_BYTES_MAX if reads_all else past_acls.TREE_BYTES_MAX
             old = past.rebuilt_znode(call.config, last, path, zxid, call.bytes_max // 2, most)
             if old is not None:
@@ -206,10 +212,10 @@ def _demand_past(
 ) -> None:
     """Raise Denied unless the caller may read the requested znode as it was just after `zxid`.
     `now` and `then` are as for `then_and_last`."""
-    if not call.caller.may_read_everything():
+    if not call.caller.may_read_all_past():
         path = call.path()
         both = past_acls.then_and_last(timeline, path, zxid, now, then)
-        if not call.caller.may_read(*both, path=path):
+        if not call.caller.may_read_past(*both, path=path):
             raise closed(path, is_known=UNKNOWN not in both)
 
 
@@ -229,7 +235,7 @@ def acl_at(call: Call) -> Json:
     demand_later(call, zxid, after)
     with past.opened(call.config, last) as timeline:
         both = past_acls.then_and_last(timeline, path, zxid, node)
-    if not call.caller.may_read(*both, path=path):
+    if not call.caller.may_read_past(*both, path=path):
         raise closed(path, is_known=UNKNOWN not in both)
     if both[0] == UNKNOWN:
         raise ApiError("no_history", "The history does not have the ACL at this zxid.")
@@ -255,6 +261,8 @@ def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[RawZnode | None
     node = call.console.frontends.znodes([path], data_bytes).get(path)
     if node is not None:
         call.caller.demand(node.acl, Perm.READ, path)
+    if call.caller.schemes <= NAMELESS and not call.caller.may_read_open_past():
+        raise Denied("no_auth", PAST_HIDDEN, BY_LINK)
     since = _deleted_since(call, path)
     if node is None:
         if since is None:
@@ -349,6 +357,7 @@ def subtree_changes(call: Call) -> Json:
         "next": None if following is None else cursors.add(following),
         "shows_deleted": shows_deleted,
         "unknown_acls": has_gaps,
+        "only_named": not call.caller.may_read_open_past(),
         "earlier_changes": earlier,
         "changes": [fields | author for fields, author in zip(changes, senders, strict=True)],
     }
@@ -379,23 +388,24 @@ def _names(
     """For each entry, the paths among its first tops that the caller may see; and whether an ACL
     that was needed for this is unknown."""
     tops = [entry.tops()[:NAMES_MAX] for entry in entries]
-    if call.caller.may_read_everything():
+    if call.caller.may_read_all_past():
         return tops, False
     tops = [[path for path in own if path.count("/") <= DEPTH_MAX] for own in tops]
     places = {place for own in tops for path in own for place in _up_to(top, path)}
     nodes, deadline = call.console.frontends.znodes(places), time.monotonic() + ACLS_WITHIN_S
     with past_acls.opened_acls(call.config, committed(call), places, deadline) as acls:
 
-        def may_read(path: str, zxid: int) -> bool:
+        def may_read(path: str, zxid: int, *, is_changed: bool) -> bool:
             node = nodes.get(path)
             if not shows_deleted and (node is None or Stat.from_bytes(node.stat).czxid > zxid):
                 return False
             then = acls.then(path, zxid, node)
-            return call.caller.may_read(then, acls.last(path, zxid, then), path=path)
+            may = call.caller.may_read_past if is_changed else call.caller.may_read
+            return may(then, acls.last(path, zxid, then), path=path)
 
         def may_see(entry: RunEntry, path: str) -> bool:
             zxid = entry.zxids[path] - (entry.newest.op == DELETE)
-            return all(may_read(place, zxid) for place in _up_to(top, path))
+            return all(may_read(at, zxid, is_changed=at == path) for at in _up_to(top, path))
 
         pairs = zip(entries, tops, strict=True)
         names = [[path for path in own if may_see(entry, path)] for entry, own in pairs]

@@ -93,7 +93,7 @@ def _readable(call: Call) -> Json:
     allowed = dict.fromkeys(("may_read_root", "may_read_status", "may_read_sessions"), True)
     with suppress(ApiError, Denied):
         allowed["may_read_status"] = meets(call.config, Need.STATUS, call.caller)
-        allowed["may_read_sessions"] = meets(call.config, Need.ROOT, call.caller)
+        allowed["may_read_sessions"] = meets(call.config, Need.CLIENTS, call.caller)
         allowed["may_read_root"] = call.caller.may_read(call.caller.root_acl(), path=ROOT)
     return allowed
 

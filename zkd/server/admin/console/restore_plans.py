@@ -257,12 +257,15 @@ def reduced(
 
 
 def user_of(call: Call, acls: past_acls.SubtreeAcls, zxid: int, shows_deleted: bool) -> User:
-    caller, reads_everything = call.caller, call.caller.may_read_everything()
+    caller, reads_everything = call.caller, call.caller.may_read_all_past()
 
     def may_read_deleted(path: str, acl: bytes | None) -> bool:
-        return reads_everything or caller.may_read(acl, acls.last(path, zxid, acl), path=path)
+        return reads_everything or caller.may_read_past(acl, acls.last(path, zxid, acl), path=path)
 
-    return User(caller.may, may_read_deleted if shows_deleted else None)
+    def may_read_past(path: str, acl: bytes | None) -> bool:
+        return caller.may_read_past(acl, path=path)
+
+    return User(caller.may, may_read_past, may_read_deleted if shows_deleted else None)
 
 
 # -- the warnings of a plan: new access, exceeded limits and refusals ------------------------------

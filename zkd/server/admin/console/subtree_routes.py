@@ -301,7 +301,7 @@ def _of_history(call: Call) -> Iterator[str]:
         return
     if not is_recorded:
         yield "The history of this server does not have the present tree (history.retain)."
-    needs_acls = not call.caller.may_read_everything()
+    needs_acls = not call.caller.may_read_all_past()
     most = past_acls.TREE_BYTES_MAX if needs_acls else past.TREE_BYTES_MAX
     if needs_copy and tree_bytes > most:
         yield f"The whole tree exceeds {size(most)}, so the console may not find its earlier state."
@@ -321,6 +321,8 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
         if not call.caller.may(acl_of[parent], Perm.CREATE, znode.path):
             yield f"You lack the create permission on {parent}."
             break
+    if not all(call.caller.may_read_past(node.acl, path=node.path) for node in nodes):
+        yield "Without a role, you can restore only znodes whose ACL names you."
     omission = Omission(call.config.history_omit)
     omitted = (node.path for node in nodes if data_length(node.stat) and omission.covers(node.path))
     if first := next(omitted, None):

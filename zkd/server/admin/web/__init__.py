@@ -4,8 +4,8 @@
 |---|---|
 | accept the connection | `server` |
 | find the route, and refuse other sites | `routes`, zkd/base/http_guard.py |
-| identify the caller | `handlers`, `logins`, `schemes`, `guesses`, `redirects` |
-| compare the caller with the route's `Need` | `handlers`, zkd/server/admin/gate.py |
+| identify the caller | `handlers`, `logins`, `schemes`, `guesses`, `redirects`, `link` |
+| compare the caller with the route's `Need` | `handlers`, zkd/server/admin/gate.py, whole_tree.py |
 | answer a command | `commands` (the table), `fields`, `answers`, `actions` |
 | answer another route | `openapi`, `pages`, zkd/server/admin/console |
 | log and audit the result | `trail` |

@@ -1,6 +1,6 @@
 """Commands that act on the whole server: shed connections, take a snapshot, and restore one.
 
-They require all permissions on the root, or a role.
+They require a role, or permissions on every znode (zkd/server/admin/whole_tree.py).
 (`Commands.java`: ShedConnectionsCommand)
 """
 
@@ -24,7 +24,8 @@ from tornado.web import stream_request_body
 
 from zkd.base.bus.queries import ShedConnections, Statistics
 from zkd.base.errors import OperatorError
-from zkd.server.admin.gate import Denied
+from zkd.server.admin import whole_tree
+from zkd.server.admin.gate import Denied, Need
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.answers import AnyCommandHandler
 from zkd.server.admin.web.handlers import json_of
@@ -171,6 +172,12 @@ class SnapshotHandler(ActionHandler):
             self.say(500, error=str(error), **_code_of(error))
             return
         path = Path(taken["path"])
+        assert self.caller is not None
+        try:
+            await asyncio.to_thread(whole_tree.demand_snapshot, path, self.caller)
+        except Denied as denied:
+            self.refuse(denied)
+            return
         self.set_header("last_zxid", taken["zxid"])
         self.set_header("snapshot_size", str(taken["bytes"]))
         if streaming:
@@ -288,9 +295,11 @@ class RestoreHandler(ActionHandler):
                 zxid, before = await asyncio.to_thread(
                     self.site.snapshots.put_back,
                     self.path,
+                    self._confirm,
                     delete_ephemerals=self._allows("delete_ephemerals"),
                 )
             else:
+                await asyncio.to_thread(self._confirm)
                 self.path.rename(pending_restore(self.site.config.data_dir, self.ident))
                 zxid, before = await self._restored()
         except NoSnapshot as refusal:
@@ -320,6 +329,11 @@ class RestoreHandler(ActionHandler):
         os.fsync(file.fileno())
         file.close()
         self.site.snapshots.verify(self.path, other_ensemble=self._allows("other_ensemble"))
+
+    def _confirm(self) -> None:
+        """Raise Denied if a znode has been protected from the caller since the request began."""
+        assert self.caller is not None
+        whole_tree.demand_tree(self.site.config, Need.ALL, self.caller)
 
     def _allows(self, parameter: str) -> bool:
         return self.get_query_argument(parameter, "false").lower() == "true"

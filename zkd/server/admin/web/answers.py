@@ -9,10 +9,10 @@ from typing import Final
 from zkd.base.bus.open_queries import ANSWER_LIMIT_S
 from zkd.base.bus.queries import Statistics
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.gate import Denied, Need, is_open
+from zkd.server.admin.gate import Denied, Need
 from zkd.server.admin.web import commands, openapi
 from zkd.server.admin.web.commands import COMMANDS, AdminCommand
-from zkd.server.admin.web.fields import CommandFailed, CommandInput, everything
+from zkd.server.admin.web.fields import CommandFailed, CommandInput
 from zkd.server.admin.web.handlers import Handler
 from zkd.telemetry.status import health
 
@@ -45,11 +45,10 @@ class CommandHandler(AnyCommandHandler):
             self.reply(200, commands.answer(command.names[0], error=str(refused)))
             return
         config = self.site.config
-        shows_all = is_open(config, Need.STATUS)
-        shows_names = shows_all or self.caller is not None or await self._is_insider()
+        shows_names = self.route.name == "monitor" and await self._sees_clients()
         gathered, own = await self.site.gather(query)
-        visible = everything if shows_all else self._visible
-        seen = CommandInput(gathered, config, arguments, own.get("metrics"), shows_names, visible)
+        metrics = own.get("metrics")
+        seen = CommandInput(gathered, config, arguments, metrics, shows_names, self._visible)
         try:
             made = await asyncio.to_thread(commands.run, command, seen)
         except Denied as denied:
@@ -61,13 +60,11 @@ class CommandHandler(AnyCommandHandler):
 
     head = post = get
 
-    async def _is_insider(self) -> bool:
-        """Whether the caller of `monitor`, which is open, has a login that also shows names. A
-        wrong password is reported, and gets the answer for strangers."""
-        if self.route.name != "monitor":
-            return False
+    async def _sees_clients(self) -> bool:
+        """Whether the caller of `monitor`, which is open, may also see names. A wrong password is
+        reported, and gets the answer for strangers."""
         try:
-            await self.admit(Need.STATUS)
+            await self.admit(Need.CLIENTS)
         except Denied as denied:
             if denied.code in ("login_failed", "slow_down"):
                 self.report_refusal(denied)

@@ -74,7 +74,7 @@ class AdminCommand:
 
 DENIED: Final = {
     401: "The Authorization header is missing or does not identify a user.",
-    403: "The ACL of / does not grant the user all permissions, and the user lacks the role.",
+    403: "The user lacks both the role and the permissions on every znode.",
 }
 COMMANDS: Final = (
     AdminCommand(("configuration", "conf", "config"), Need.NUMBERS, fields.configuration),
@@ -84,13 +84,13 @@ COMMANDS: Final = (
         summary="Reset the statistics of all connections.",
         order=Reset("connections"),
     ),
-    AdminCommand(("connections", "cons"), Need.STATUS, fields.connections, ("connections",)),
+    AdminCommand(("connections", "cons"), Need.CLIENTS, fields.connections, ("connections",)),
     AdminCommand(("dirs",), Need.NUMBERS, fields.dirs, ("sizes",), harmless=True),
-    AdminCommand(("dump",), Need.STATUS, fields.dump, ("sessions", "ephemerals")),
+    AdminCommand(("dump",), Need.CLIENTS, fields.dump, ("sessions", "ephemerals")),
     AdminCommand(("environment", "env", "envi"), Need.STATUS, fields.environment_of, serving=False),
     AdminCommand(("get_trace_mask", "gtmk"), Need.NUMBERS, fields.trace_mask, serving=False),
     AdminCommand(("hash",), Need.STATUS, fields.hashes, ("digests",)),
-    AdminCommand(("initial_configuration", "icfg"), Need.STATUS, fields.initial_configuration),
+    AdminCommand(("initial_configuration", "icfg"), Need.CLIENTS, fields.initial_configuration),
     AdminCommand(("is_read_only", "isro"), Need.NUMBERS, fields.is_read_only, harmless=True),
     AdminCommand(("last_snapshot", "lsnp"), Need.NUMBERS, fields.last_snapshot, harmless=True),
     AdminCommand(("leader", "lead"), Need.NUMBERS, fields.leader, harmless=True),
@@ -113,7 +113,8 @@ COMMANDS: Final = (
         ("restore", "rest"),
         Need.ALL,
         summary="Replace the tree with a snapshot. A standalone server restarts; an ensemble is "
-        "restored as a whole while it keeps serving. Requires all permissions on /, or role.admin.",
+        "restored as a whole while it keeps serving. Requires role.admin, or all permissions on "
+        "every znode.",
         special=True,
         post=True,
         parameters=(
@@ -155,8 +156,8 @@ COMMANDS: Final = (
     AdminCommand(
         ("shed_connections", "shed"),
         Need.ALL,
-        summary="Close about this percentage of the client connections. Requires all permissions "
-        "on /, or role.admin.",
+        summary="Close about this percentage of the client connections. Requires role.admin, or "
+        "all permissions on every znode.",
         special=True,
         post=True,
         body=(
@@ -172,8 +173,8 @@ COMMANDS: Final = (
     AdminCommand(
         ("snapshot", "snap"),
         Need.SNAPSHOT,
-        summary="Take a snapshot in Apache ZooKeeper's format and return it. Requires all "
-        "permissions on /, or role.backup.",
+        summary="Take a snapshot in Apache ZooKeeper's format and return it. Requires role.backup, "
+        "or all permissions on / and the right to read every znode.",
         special=True,
         parameters=(Parameter("streaming", "false: take the snapshot but do not return it."),),
         errors=DENIED
@@ -193,12 +194,12 @@ COMMANDS: Final = (
     ),
     AdminCommand(("stats", "stat"), Need.STATUS, fields.stats, ("metrics", "sizes", "connections")),
     AdminCommand(
-        ("system_properties", "sysp"), Need.STATUS, fields.system_properties, serving=False
+        ("system_properties", "sysp"), Need.CLIENTS, fields.system_properties, serving=False
     ),
     AdminCommand(("voting_view",), Need.NUMBERS, fields.voting_view, ("ensemble",)),
     AdminCommand(("watch_summary", "wchs"), Need.NUMBERS, fields.watch_summary, harmless=True),
-    AdminCommand(("watches", "wchc"), Need.STATUS, fields.watches, ("watches",)),
-    AdminCommand(("watches_by_path", "wchp"), Need.STATUS, fields.watches_by_path, ("watches",)),
+    AdminCommand(("watches", "wchc"), Need.CLIENTS, fields.watches, ("watches",)),
+    AdminCommand(("watches_by_path", "wchp"), Need.CLIENTS, fields.watches_by_path, ("watches",)),
     AdminCommand(
         ("zabstate",), Need.NUMBERS, fields.zabstate, ("ensemble",), serving=False, harmless=True
     ),

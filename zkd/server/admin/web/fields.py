@@ -40,7 +40,7 @@ HEX: Final = re.compile("[0-9a-f]*")
 
 
 def everything(paths: list[str], readable: bool) -> set[str]:
-    """Return all paths. This is `CommandInput.visible` on a server without logins."""
+    """Return all paths. This is `CommandInput.visible` for the superuser."""
     return set(paths)
 
 

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,7 +27,7 @@ from zkd.base.http_guard import HttpRefusal
 from zkd.config import Config
 from zkd.config.kinds import Network
 from zkd.plugins.api import Origin, Page
-from zkd.server.admin import gate
+from zkd.server.admin import gate, whole_tree
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.gate import Denied, Need, Requester
@@ -37,6 +38,7 @@ from zkd.server.admin.thread_queries import SLACK_S, ThreadQueries
 from zkd.server.admin.web.buffers import BUSY, Buffers
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.guesses import GUESS_EVERY_S
+from zkd.server.admin.web.link import OperatorLink
 from zkd.server.admin.web.logins import AdminLogin, AdminLogins
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
@@ -84,17 +86,22 @@ class Site:
     busy: int = 0
     """Requests that pages are answering."""
     trail: Trail = field(init=False)
+    link: OperatorLink = field(init=False)
     logins: AdminLogins = field(init=False)
     frontends: FrontEnds = field(init=False)
     buffers: Buffers = field(init=False)
     gate_threads: ThreadPoolExecutor = field(init=False)
+    scan_thread: ThreadPoolExecutor = field(init=False)
+    """Reads the ACLs of the whole tree, for one caller at a time."""
 
     def __post_init__(self) -> None:
         self.trail = Trail(self.config, self.log, self.schemes, self.metrics.registry)
-        self.logins = AdminLogins(self.config, self.schemes)
+        self.link = OperatorLink(self.config)
+        self.logins = AdminLogins(self.config, self.schemes, self.link.accepts)
         self.frontends = self.views.frontends
         self.buffers = Buffers(budget.ADMIN_QUEUE.of(self.config.memory_budget))
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
+        self.scan_thread = ThreadPoolExecutor(1, thread_name_prefix="acls")
 
     async def gather(
         self, query: Query, limit_s: float = ANSWER_LIMIT_S
@@ -182,17 +189,21 @@ class Handler(RequestHandler):
         self.login = await self.identify()
         signed = self.login.identities if self.login is not None else ()
 
-        def decide() -> Requester:
+        def decide() -> tuple[Requester, bool]:
             caller = site.schemes.caller(origin, signed, site.frontends.root_acl)
             gate.admit(site.config, need, caller)
-            return caller
+            return caller, need in whole_tree.NEEDS and not caller.acts_as(gate.ROLES[need])
 
         try:
             loop = asyncio.get_running_loop()
-            self.caller = await loop.run_in_executor(site.gate_threads, decide)
+            caller, needs_scan = await loop.run_in_executor(site.gate_threads, decide)
+            if need is not None and needs_scan:
+                scan = partial(whole_tree.demand_tree, site.config, need, caller)
+                await loop.run_in_executor(site.scan_thread, scan)
         except (ApiError, TimeoutError):
             raise Denied("unavailable", NOT_SERVING) from None
-        return self.caller
+        self.caller = caller
+        return caller
 
     async def admit_again(self) -> None:
         """Check a login that can end again, because a body can take long. Raises Denied."""

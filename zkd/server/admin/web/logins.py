@@ -13,7 +13,7 @@ import math
 import secrets
 import time
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -25,7 +25,8 @@ from zkd.config import Config
 from zkd.plugins import api
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Origin, Unavailable
 from zkd.plugins.auth import SASL
-from zkd.server.admin.gate import Denied, Identities
+from zkd.server.admin.gate import BY_LINK, Denied, Identities
+from zkd.server.admin.web import link
 from zkd.server.admin.web.guesses import Guesses, remember
 from zkd.server.admin.web.redirects import Begun, ConsolePage, Redirects
 from zkd.server.admin.web.schemes import BY_CONNECTION, Credentials, Schemes
@@ -37,6 +38,7 @@ is checked at each use."""
 TOKENS_OF_ADDRESS_MAX: Final = 100
 REASON_MAX: Final = 300
 WRONG: Final = "Wrong scheme, user or password."
+OLD_LINK: Final = f"This link is of another server, or the server has restarted. {BY_LINK}"
 EXPIRED: Final = "The credentials have expired."
 NO_ANSWER: Final = "The service that checks logins does not answer. Try again."
 
@@ -96,8 +98,15 @@ class AdminLogins:
     """Checks credentials, and keeps the sign-ins by the hash of their cookie. It is for the thread
     of the event loop."""
 
-    def __init__(self, config: Config, schemes: Schemes) -> None:
+    def __init__(
+        self,
+        config: Config,
+        schemes: Schemes,
+        is_link: Callable[[Credentials], bool] = lambda _: False,
+    ) -> None:
+        """`is_link`: whether credentials are the token of the operator's link."""
         self._config = config
+        self._is_link = is_link
         self._schemes = schemes
         self._guesses = Guesses()
         self._signed_in: OrderedDict[bytes, AdminLogin] = OrderedDict()
@@ -105,6 +114,8 @@ class AdminLogins:
 
     async def log_in(self, shown: Credentials, origin: Origin) -> AdminLogin:
         """Check credentials that a caller has sent. Raises Denied."""
+        if self._is_link(shown):  # the guesses of other local users must not lock it out
+            return AdminLogin(link.SCHEME, origin, link.LOGIN, time.monotonic())
         attempt, take_back = (origin.address, shown.scheme, shown.data), None
         if not (shown.scheme == "ip" or (shown.scheme == "x509" and origin.certificate)):
             take_back = self._guesses.begin(*attempt, time.monotonic())
@@ -125,6 +136,8 @@ class AdminLogins:
             if isinstance(refusal, Expired):
                 raise Denied("login_failed", "Login refused.", EXPIRED) from None
             await asyncio.sleep(FAILURE_DELAY_S)
+            if shown.scheme == link.SCHEME:
+                raise Denied("login_failed", "Login refused.", OLD_LINK) from None
             raise Denied("login_failed", WRONG) from None
         self._guesses.end(*attempt, accepted=True)
         return AdminLogin(scheme, origin, granted, asked)
@@ -132,6 +145,8 @@ class AdminLogins:
     async def holds(self, login: AdminLogin, data: bytes | None) -> bool:
         """Whether a login is still valid; its identities are renewed. `data`: its credentials, if
         it has any. Raises Denied if the credentials cannot be judged."""
+        if login.granted is link.LOGIN:
+            return True
         if login.needs_recheck():
             if login.rechecking is None:  # one call for all requests of a browser
                 login.rechecking = asyncio.create_task(self._recheck(login))

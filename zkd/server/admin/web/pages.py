@@ -66,7 +66,7 @@ class PageHandler(Handler):
             return
         self.site.busy += 1
         try:
-            answer = await self._in_thread(partial(self.page.answer, self._page_request(caller)))
+            answer = await self._in_thread(lambda: self.page.answer(self._page_request(caller)))
             self.report(answer.status, succeeded=answer.status == 200)
             await self._send(answer, caller)
         except Denied as denied:
@@ -92,6 +92,8 @@ class PageHandler(Handler):
             {name.lower(): value for name, value in self.request.headers.get_all()},
             caller.signed,
             lambda acl, path=NO_PATH: caller.may_read(acl, path=path),
+            lambda acl, path=NO_PATH: caller.may_read_past(acl, path=path),
+            caller.sees_clients(),
         )
 
     async def _is_still(self, first: Requester) -> bool:
@@ -150,8 +152,11 @@ class PageHandler(Handler):
 
 
 def _alike(caller: Requester, other: Requester) -> bool:
-    """Whether `world:anyone` counts for both callers or for neither."""
-    return caller.may_read(None, path=NO_PATH) == other.may_read(None, path=NO_PATH)
+    """Whether `world:anyone` and a role count for both callers or for neither."""
+    first, second = (
+        (one.may_read(None, path=NO_PATH), one.may_read_open_past()) for one in (caller, other)
+    )
+    return first == second
 
 
 def _close(body: Iterator[bytes]) -> None:

@@ -78,15 +78,22 @@ class WebServer:
         port.add_sockets(sockets)
         if sockets:
             number = sockets[0].getsockname()[1]
+            url, link = console_url(config, number, local=True), self._site.link
+            try:
+                link.publish(url or "")
+            except OSError as error:
+                self._log.warning("web.no_link", file=str(link.path), reason=error.strerror)
             self._log.info(
                 "web.listening",
                 address=config.admin_server_address,
                 port=number,
                 commands=config.admin_command_url,
-                console=console_url(config, number, local=True) or "off",
+                console=url or "off",
+                link=str(link.path),
             )
         console.monitor.start()
         await self._ending.wait()
+        self._site.link.withdraw()
         console.monitor.stop()
         port.stop()
         self._site.trail.stop()

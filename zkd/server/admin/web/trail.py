@@ -18,6 +18,7 @@ from zkd.base.addresses import java_form
 from zkd.base.jute.protocol import Err
 from zkd.config import Config
 from zkd.plugins.api import AuditEvent, Identity
+from zkd.server.admin.web import link
 from zkd.server.admin.web.schemes import Schemes
 from zkd.telemetry.audit.sinks import AuditDispatcher
 from zkd.telemetry.logs import Log
@@ -76,6 +77,8 @@ class Trail:
     def _write(self, done: Done, time_ms: int) -> None:
         who = self._schemes.described(done.identities) if done.identities else None
         user = who.user if who is not None else done.claimed
+        if done.identities == link.LOGIN.identities:
+            user = link.USER
         self._log.info(
             "web.command",
             client=done.address,

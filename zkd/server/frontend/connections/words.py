@@ -14,7 +14,7 @@ from typing import Final
 from zkd.base.bus.queries import Query, Reset, SetTraceMask, Statistics
 from zkd.config import Config
 from zkd.config.tls.names import common_names
-from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, lacks_role
+from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, is_whitelisted, lacks_role
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.queries import QueryHandler
@@ -87,7 +87,8 @@ class Words:
         client.count_received(1, 4)
         self._request_metrics.word_received()
         stranger = is_stranger(config, has_certificate=bool(client.origin.certificate))
-        if not four_letter_words.allowed(word, config, client.address[0], stranger=stranger):
+        stranger |= not is_whitelisted(config, word)
+        if not four_letter_words.allowed(word, config, client.address[0]):
             send(four_letter_words.refusal(word))
             return
         tls = client.transport.get_extra_info("ssl_object")

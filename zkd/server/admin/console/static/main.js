@@ -1,6 +1,6 @@
 // Starts the console: asks who the user is, then shows the sign-in form or the pages.
 
-import { server } from "./lib/api.js";
+import { send, server } from "./lib/api.js";
 import { drafts, keepDraftsOf, userOf } from "./lib/drafts.js";
 import { html, render, useEffect, useLayoutEffect, useState } from "./lib/libraries.js";
 import { useApi } from "./lib/load.js";
@@ -15,10 +15,22 @@ function useEvent(target, name, listener) {
   }, []);
 }
 
-function Console() {
+/** Signs in with the token of the operator's link, and takes the token out of the address. Returns the error, if any. */
+async function followLink() {
+  const [, password] = location.hash.match(/^#token=(.*)$/s) ?? [];
+  if (password === undefined) return null;
+  history.replaceState(null, "", location.pathname + location.search);
+  return send("POST", "login", {}, { scheme: "zkd-link", password }).then(
+    () => null,
+    (error) => error,
+  );
+}
+
+function Console({ linkError }) {
   const result = useApi("me", {}, { every: 30000 });
   const [away, setAway] = useState(false);
   const [signingIn, setSigningIn] = useState(false);
+  const [refusal, setRefusal] = useState(linkError);
   useEvent(server, "away", () => setAway(true));
   useEvent(server, "answer", () => setAway(false));
   useEvent(server, "login", result.reload);
@@ -33,13 +45,18 @@ function Console() {
   if (!me) return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
   keepDraftsOf(user);
   const required = me.login_required && !me.signed_in;
-  if (!required && !signingIn) return html`<${Shell} key=${user} me=${me} away=${away} />`;
-  const close = () => setSigningIn(false);
+  if (!required && !signingIn && !refusal) return html`<${Shell} key=${user} me=${me} away=${away} />`;
+  const close = () => {
+    setSigningIn(false);
+    setRefusal(null);
+  };
   const done = () => {
     close();
     result.reload();
   };
-  return html`<${SignIn} me=${me} onDone=${done} onCancel=${required ? null : close} />`;
+  return html`<${SignIn} me=${me} refusal=${refusal} onDone=${done} onCancel=${required ? null : close} />`;
 }
 
-render(html`<${Console} />`, document.getElementById("console"));
+// A link that is pasted into an open console changes only the fragment, and loads nothing.
+addEventListener("hashchange", () => location.hash.startsWith("#token=") && location.reload());
+render(html`<${Console} linkError=${await followLink()} />`, document.getElementById("console"));

@@ -42,10 +42,10 @@ function Weak({ me, scheme }) {
   `;
 }
 
-export function SignIn({ me, onDone, onCancel }) {
+export function SignIn({ me, refusal, onDone, onCancel }) {
   const schemes = me.schemes.filter(({ offered }) => offered);
   const [scheme, setScheme] = useState(preferred(schemes, me));
-  const [error, setError] = useState(null);
+  const [error, setError] = useState(refusal);
   const form = useRef();
   useLayoutEffect(() => {
     document.title = "Sign in · zkd";
@@ -74,6 +74,7 @@ export function SignIn({ me, onDone, onCancel }) {
         <div>
           <h1>Sign in to zkd</h1>
           <p class="muted">Use the credentials of a ZooKeeper client. ACLs determine what you can see and change.</p>
+          <p class="muted">To sign in as the operator, open the link in <code>dataDir/console.url</code> on the server.</p>
         </div>
         ${
           !me.signed_in &&

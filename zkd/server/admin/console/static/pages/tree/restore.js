@@ -38,6 +38,7 @@ const DETAILS = {
   ephemeral: "ephemeral",
   omitted: "the history omits its value",
   unreadable: "you may not read it",
+  hidden_children: "some deleted children do not return, and you may not see them",
   unwritable: "you may not write it",
   not_empty: "it keeps a child",
   type: "keeps its present type",

@@ -77,6 +77,8 @@ export function SubtreeChanges({ path, me, onChange }) {
     ...unknown,
     scan.page?.shows_deleted === false &&
       "Deleted znodes are not shown, because you lack the delete permission on this znode and on its parent.",
+    scan.page?.only_named &&
+      "Without a role, you see only the changes of znodes whose ACL names you. To sign in as the operator, open the link in `dataDir/console.url` on the server.",
     scan.page?.unknown_acls &&
       "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
     !me.may_write &&
