@@ -62,7 +62,10 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[testing.Server]:
-    server = testing.Server({**ON, **TENANT, "admin.serverPort": free_port(), "frontends": 1})
+    role = {"role.backup": f"digest:{make_digest_acl_credential('ops', 'secret')}"}
+    server = testing.Server(
+        {**ON, **TENANT, **role, "admin.serverPort": free_port(), "frontends": 1}
+    )
     with contextlib.closing(server):
         write_past(server.data_dir)
         server.start()

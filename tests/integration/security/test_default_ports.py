@@ -43,7 +43,7 @@ LINK_GETS = {
     "snapshot": {"valueQclosedQ", "nameQchildQ"},
 }
 """The positive controls: what these routes must give to the operator's link."""
-THREADS = 32
+THREADS = 8
 
 
 @dataclass
@@ -67,7 +67,12 @@ class Scene:
         ]
 
     def gets(self, request: Request, header: str) -> set[str]:
-        answer = stranger.exchange(self.server.admin_port, None, request.encoded(header))
+        def judged() -> bytes | None:
+            """A busy console answers 503, which would hide a leak."""
+            answer = stranger.exchange(self.server.admin_port, None, request.encoded(header))
+            return None if answer[9:12] == b"503" else answer
+
+        answer = until(judged, why=f"{request} is not answered")
         assert answer[9:12] not in (b"", b"429", b"500"), (request, answer)
         return self.found(answer) - self.found(request.url.encode())
 
@@ -83,15 +88,16 @@ class Scene:
             known = found_in(bytes(client.received))
         assert {"valueQopenQ", "valueQinnerQ"} <= known
         assert not known & {*PAST, "valueQclosedQ", "nameQchildQ", BYSTANDER.user}
-        pairs = [(request, header) for request in requests for header in headers]
-        with ThreadPoolExecutor(THREADS) as threads:
-            answers = threads.map(lambda pair: self.gets(*pair), pairs)
-            got = {f"{r.method} {r.url} {h}": a for (r, h), a in zip(pairs, answers, strict=True)}
+        got: dict[str, set[str]] = {}  # the requests come last: some reset the statistics
         for word in stranger.WORDS:
             got[word] = self.found(stranger.words(self.server.port, None, [word]))
         scraped = stranger.exchange(self.server.http_ports[1], None, SCRAPE, source="127.0.0.1")
         assert b'{namespace="open"}' in scraped
         got["metrics"] = self.found(scraped)
+        pairs = [(request, header) for request in requests for header in headers]
+        with ThreadPoolExecutor(THREADS) as threads:
+            answers = threads.map(lambda pair: self.gets(*pair), pairs)
+            got |= {f"{r.method} {r.url} {h}": a for (r, h), a in zip(pairs, answers, strict=True)}
         return {at: more for at, some in got.items() if (more := some - known - {plants.TENANT})}
 
 
