@@ -188,7 +188,7 @@ def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
 
 
 def test_data_of_another_ensemble_are_never_served(tmp_path: Path) -> None:
-    """They end where the log of this one has something else, so it continues them by that."""
+    """They end at a zxid that this ensemble's log has too, so a DIFF would seem to fit."""
     with members(Server, tmp_path) as found:
         found.age(4, epochs=1, writes=5)
         found.start(1, 2, 3)
@@ -198,7 +198,8 @@ def test_data_of_another_ensemble_are_never_served(tmp_path: Path) -> None:
             client.close()
         found.start(4)
         log = found.servers[4].log.read_text().rpartition("member.begins incarnation=2")[2]
-        assert log.index("member.synchronising by=DIFF") < log.index("member.diverged")
+        assert "member.synchronising by=DIFF" not in log
+        assert log.index("member.data_put_aside") < log.index("snapshot.installed")
         assert log.index("snapshot.installed") < log.index("member.serving")
 
 

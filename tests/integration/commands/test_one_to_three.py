@@ -133,6 +133,7 @@ def test_no_order_of_starts_loses_a_write(hosts: Hosts, run_zkd: RunZkd) -> None
     hosts.all_serve()
 
     hosts.stop(2, 3, 1)
+    (hosts.data(1) / "myid").unlink()
     hosts.start(KEY, 1)
     until(lambda: client.connected)
     assert client.client_id[0] == client.exists("/lock").ephemeralOwner == session

@@ -93,7 +93,7 @@ async def test_apache_zookeeper_follows_a_restored_leader(way: str) -> None:
 
 
 async def test_apache_zookeeper_is_added_to_a_recovered_server() -> None:
-    """It gets the empty multi in a DIFF."""
+    """Its data lacks the ID of the recovered ensemble, so it gets a snapshot."""
     async with AsyncEnsemble(
         KINDS, settings={"reconfigEnabled": "true", "skipACL": "yes"}
     ) as members:
@@ -104,9 +104,9 @@ async def test_apache_zookeeper_is_added_to_a_recovered_server() -> None:
         del members.places[2]
         rejoin = Rejoin(members, 1)
         await members.start(1)
-        assert rejoin.first == DIFF
+        assert rejoin.first == SNAP
         host, port = members.address(3)
         line = f"1={members.places[1].line};{members.places[1].client_port}"
         assert main(["ensemble", "add", line, "-s", f"{host}:{port}"]) == 0
-        paths = await follows_and_restarts(members, 1, 3)
+        paths = await follows_and_restarts(members, 1, 3, logged=False)
         assert paths == {"/", "/kept", "/later", "/renewed", "/restarted"}

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.harness.ensemble import Ensemble, Writer, wipe
+from tests.harness.ensemble import FOUNDING, Ensemble, Writer, wipe
 from tests.harness.process_tree import descendants, title
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
@@ -65,8 +65,9 @@ def test_storage_dies_while_a_snapshot_is_received(
 def test_a_member_keeps_what_a_majority_of_empty_servers_lacks(
     made: Callable[..., Ensemble],
 ) -> None:
-    """Of two members one has lost its files, and the third has never had any."""
-    ensemble = made(3)
+    """Of two members one has lost its files, and the third has never had any. An operator has
+    ordered them to found an ensemble."""
+    ensemble = made(3, **FOUNDING)
     ensemble.start(2, 3)
     ensemble.client(2, 3).create("/lost")
     ensemble.kill(2)

@@ -558,6 +558,16 @@ public class Recipes {
 
     // Nodes and caches
 
+    /** Others can see a member before it has the reply to its create. Curator refuses until then. */
+    static boolean trySetData(GroupMember member, byte[] data) {
+        try {
+            member.setThisData(data);
+            return true;
+        } catch (IllegalStateException tooEarly) {
+            return false;
+        }
+    }
+
     static void groupMember(String path) throws Exception {
         GroupMember one = new GroupMember(client(), path, "one", bytes("1"));
         GroupMember two = new GroupMember(client(), path, "two", bytes("2"));
@@ -565,7 +575,7 @@ public class Recipes {
         two.start();
         until(() -> one.getCurrentMembers().size() == 2, "two members");
         same("2", new String(one.getCurrentMembers().get("two")));
-        two.setThisData(bytes("22"));
+        until(() -> trySetData(two, bytes("22")), "the member knows its znode");
         until(() -> "22".equals(new String(one.getCurrentMembers().get("two"))), "new data");
         two.close();
         until(() -> one.getCurrentMembers().size() == 1, "one member");
