@@ -72,6 +72,7 @@ PORT: Final = 7000
 SILENT_S: Final = 10.0
 """The idle timeout of a scraper's connection."""
 TOP: Final = "zkd_top_"
+QUOTA_USED: Final = "zkd_quota_used_percent"
 HANDSHAKE: Final = b"\x16"
 """The first byte of a TLS connection."""
 SECURED: Final = "zkd.tls"
@@ -184,12 +185,15 @@ class ZkdCollector(Collector):
                 yield family
             elif family.name.startswith(TOP):
                 continue
-            elif family.label == "path":
+            elif family.label == "path" or (family.name == QUOTA_USED and self._hides(family)):
                 yield _without_path(family)
             elif not self._closed:
                 hidden = family.hidden_labels
                 samples = {key: value for key, value in family.samples.items() if key not in hidden}
                 yield replace(family, samples=samples) if hidden else family
+
+    def _hides(self, family: MetricFamily) -> bool:
+        return self._closed or not family.hidden_labels.isdisjoint(family.samples)
 
 
 def _without_path(family: MetricFamily) -> MetricFamily:

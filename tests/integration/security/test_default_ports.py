@@ -9,9 +9,11 @@ bystander. The only keys that are set switch on further routes and shorten waits
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 
@@ -190,3 +192,27 @@ def test_the_token_is_only_in_its_private_file(scene: Scene) -> None:
     files = [one for one in server.folder.rglob("*") if one.is_file() and one != file]
     assert not [one for one in files if token in one.read_bytes()]
     assert not [answer for answer in answers if token in answer]
+
+
+def test_a_full_quota_is_reported_without_the_name_of_a_closed_znode(tmp_path: Path) -> None:
+    kind = Kind("digest", PLAIN | {"enforceQuota": "true"})
+    with guarded(kind, tmp_path) as server, server.owner() as owner:
+        quota = "/zookeeper/quota/nameQquotaQ"
+        for path, value in {
+            "/nameQquotaQ": b"",
+            quota: b"",
+            f"{quota}/zookeeper_limits": b"count=-1,bytes=-1=;countHardLimit=1",
+            f"{quota}/zookeeper_stats": b"count=0,bytes=0",
+        }.items():
+            owner.ask(wire.CREATE, wire.create(path, value, plants.CLOSED, 0))
+        for path in ("/zookeeper/quota", "/"):
+            owner.ask(wire.SET_ACL, wire.set_acl(path, plants.CLOSED, -1))
+        port, link = server.admin_port, link_header(server.folder / "data1")
+        until(lambda: b"nameQquotaQ" in ask(port, "/commands/monitor", authorization=link).body)
+        until(lambda: b"quota_near_limit" in ask(port, "/api/v1/overview").body)
+        answers = {at: ask(port, at).body for at in ("/api/v1/overview", "/commands/monitor")}
+        answers["mntr"] = stranger.words(server.port, None, ["mntr"])
+        answers["metrics"] = stranger.exchange(server.http_ports[1], None, SCRAPE)
+    assert [at for at, answer in answers.items() if b"nameQquotaQ" in answer] == []
+    assert b"zkd_quota_used_percent\t100" in answers["mntr"]
+    assert re.search(rb"^zkd_quota_used_percent\S* 100", answers["metrics"], re.MULTILINE)

@@ -21,6 +21,7 @@ from typing import Any, Final
 from zkd.base.escape import printable
 from zkd.plugins.api import HistogramValue, MetricFamily, MetricKind, SummaryValue, Value
 from zkd.telemetry.metrics.instruments import Number
+from zkd.telemetry.metrics.namespace_writes import OTHER
 from zkd.telemetry.metrics.registry import Dump
 from zkd.telemetry.metrics.table import (
     BY_NAME,
@@ -262,11 +263,12 @@ def _shown(spec: Spec, value: Any) -> Value:
 
 
 NAMING_LABELS: Final = frozenset({"path", "session", "tenant", "user"})
+QUOTA_USED: Final = "zkd_quota_used_percent"
 
 
 def is_by_namespace(metric: str, label: str) -> bool:
     """Whether the values of this metric's label are the names of top-level znodes."""
-    return label == "namespace" or metric.endswith("_per_namespace")
+    return label == "namespace" or metric == QUOTA_USED or metric.endswith("_per_namespace")
 
 
 def has_names(metric: str, label: str) -> bool:
@@ -277,15 +279,16 @@ def has_names(metric: str, label: str) -> bool:
 def without_names(merged: dict[str, Any]) -> dict[str, Any]:
     """A merged dump without the metrics that contain names.
 
-    Where clients must log in, names are only for callers who have proved an identity, unless
-    `metrics.top.public` is set.
-    The highest counter of sequential znodes stays, without its path, because an alert needs it.
+    The highest counter of sequential znodes and the highest use of a quota stay, without their
+    names, because alerts and `zkd status` need them.
     """
     kept = {}
     for metric, value in merged.items():
         spec = BY_NAME.get(metric)
         if metric == "zkd_sequence_highest" and value:
             kept[metric] = {"": max(value.values())}
+        elif metric == QUOTA_USED and value:
+            kept[metric] = {OTHER: max(value.values())}
         elif spec is not None and not has_names(metric, spec.label):
             kept[metric] = value
     return kept

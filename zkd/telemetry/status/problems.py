@@ -408,14 +408,14 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
                 text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
                 action = f"Raise `tenant.{tenant}.{what}`, or reduce the application's usage."
                 yield Problem(WARNING, "tenant_near_limit", text, action, None)
-    for name, percent in _by_label(seen, "zkd_quota_used_percent").items():
-        if percent > 100 * LIMIT_SHARE:
-            text = f"A subtree of /{name} uses {percent:,.0f}% of its hard quota."
-            action = (
-                "Find it with `zkd shell ls -R /zookeeper/quota`. Raise the quota with "
-                "`zkd shell setquota`, or reduce the application's usage."
-            )
-            yield Problem(WARNING, "quota_near_limit", text, action, None)
+    percent = max(_by_label(seen, "zkd_quota_used_percent").values(), default=0)
+    if percent > 100 * LIMIT_SHARE:
+        text = f"A subtree uses {percent:,.0f}% of its hard quota."  # ACLs may hide its path
+        action = (
+            "Find it with `zkd shell ls -R /zookeeper/quota` and `zkd shell listquota`. Raise the "
+            "quota with `zkd shell setquota`, or reduce the application's usage."
+        )
+        yield Problem(WARNING, "quota_near_limit", text, action, None)
 
 
 def _of_load(seen: Symptoms) -> Iterator[Problem]:
