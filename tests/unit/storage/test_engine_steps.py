@@ -22,7 +22,8 @@ from storage_model import SMALL, Model, dump, effects_of, expected, write_tree
 from tests.harness.data_files import new_generation
 from zkd.base.bus.txns import rows_of
 from zkd.base.errors import OperatorError
-from zkd.storage import database, formats
+from zkd.base.session_key import SessionKey
+from zkd.storage import database, formats, session_key
 from zkd.storage.engine import Engine
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import END_SESSIONS_NAME, DirectoryLock, tree_path
@@ -668,6 +669,15 @@ def test_an_incarnation_remembers_the_small_files_for_a_save(server):
     (server.data / "myid").write_text("1")
     engine.open_incarnation(), (server.data / "myid").unlink(), engine.save(pytest.fail)
     assert (server.data / "myid").read_text() == "1"
+
+
+def test_a_save_recreates_the_session_key_that_the_leader_has_sent_last(server):
+    engine = server.open()
+    for secret in ("a" * 64, "b" * 64):
+        session_key.write(server.data, SessionKey(secret, in_use=True))
+        engine.check_files()
+    session_key.discard(server.data), engine.save(pytest.fail)
+    assert session_key.read(server.data).secret == "b" * 64
 
 
 # ---- disk space

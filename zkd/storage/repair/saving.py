@@ -72,7 +72,7 @@ class OpenFiles:
     def remember_small_files(self) -> None:
         """Cache the contents of SMALL_FILES, such as myid, so that `save` can recreate them."""
         for path in (self._folders.data / name for name in SMALL_FILES):
-            if path not in self._small or path.suffix == ".json":  # the JSON files change
+            if path not in self._small or path.suffix in (".json", ".key"):  # these can change
                 with suppress(OSError):  # not created yet, or not readable by this user
                     self._small[path] = path.read_bytes()
 
