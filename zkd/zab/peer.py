@@ -585,7 +585,8 @@ class QuorumPeer:
             lost=self._lost_leader,
         )
         self._elect(outputs)
-        if self.awaited_by_old_disk():  # an observer may pause for seconds before it dials again
+        # An observer may pause for seconds before it dials again.
+        if self.awaited_by_old_disk() or self.election.awaited_observers():
             for sid in sorted(state.committed_verifier.observers - {state.sid}):
                 self._notify(sid)
 

@@ -30,6 +30,8 @@ class ElectionSettings:
     """The election port admits only servers with a certificate or a SASL login."""
     witness_ms: int = 0
     """How long after its start a voter waits for members that may know that its disk is old."""
+    observer_polls: int = 0
+    """For how many notification timeouts an empty voter awaits the observers before it founds."""
     joins: bool = False
     """Found no empty ensemble, even if all voters are empty (`ensemble.join=true`)."""
     founds: bool = False

@@ -157,6 +157,18 @@ def test_a_wiped_majority_waits_for_the_member_with_the_data():
         assert all("/precious" in seen(server.port) for server in (one, two, three))
 
 
+def test_the_only_voter_founds_nothing_beside_an_observer_with_the_data():
+    with Ensemble(1, 1, standaloneEnabled="false") as ensemble:
+        voter, observer = ensemble.servers.values()
+        create(observer, "/precious")
+        voter.stop()
+        wipe(voter, 1)
+        dials_rarely = re.compile(r"failed attempts: ([6-9]|\d\d)")
+        until(lambda: dials_rarely.search(four_letters(observer.port, "srvr")))
+        ensemble.start(1)
+        says(voter, "no_leader", "observer 2", "has 6 znodes")
+
+
 def test_one_key_founds_an_ensemble_without_the_absent_voter():
     with Ensemble(3, started=False) as ensemble:
         ensemble.put(1, **{"ensemble.join": "false"})

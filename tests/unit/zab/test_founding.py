@@ -11,10 +11,12 @@ from tests.faults.zab.group import SETTINGS, Group
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.server.peer.member.hindrances import election_blocker, founding_wait
 from zkd.zab import identities
+from zkd.zab.electing.election import OBSERVER_POLLS
 from zkd.zab.electing.votes import Notification, ServerState
 
 JOINING = replace(SETTINGS, election=replace(SETTINGS.election, joins=True))
 FOUNDING = replace(SETTINGS, election=replace(SETTINGS.election, founds=True))
+DEFAULT = replace(SETTINGS, election=replace(SETTINGS.election, observer_polls=OBSERVER_POLLS))
 SEEDS = range(5)
 
 
@@ -26,7 +28,7 @@ def new_group(voters, seed=0):
 
 def start(group, *sids, joins=True):
     """Start servers with this value of `ensemble.join`; with None, they lack the key."""
-    group.settings = {True: JOINING, False: FOUNDING, None: SETTINGS}[joins]
+    group.settings = {True: JOINING, False: FOUNDING, None: DEFAULT}[joins]
     group.start(*sids)
 
 
@@ -96,9 +98,37 @@ def test_empty_voters_found_no_ensemble_beside_an_observer_with_data():
         group.mount(group.nodes[sid], Disk())
     start(group, 1, 2, joins=None)
     group.run(3000)
+    assert "server 3" in founding_wait(group.nodes[1].peer).text
     start(group, 3, joins=None)
     assert not group.run(5000, group.leader)
     assert "observer 4" in founding_wait(group.nodes[1].peer).text
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("voters", [1, 3])
+def test_empty_voters_that_start_together_hear_an_observer_with_data_first(voters, seed):
+    group = Group(voters, 1, seed=seed)
+    group.identifying, group.beating = set(group.nodes), dict.fromkeys(group.nodes, 300)
+    start(group, joins=None)
+    assert group.run(5000, group.all_serve)
+    group.run(500)
+    wiped = range(1, voters + 1)
+    for sid in wiped:
+        group.mount(group.nodes[sid], Disk())
+    group.run(3000 + 40 * seed)
+    start(group, *wiped, joins=None)
+    assert not group.run(5000, lambda: any(group.nodes[sid].peer.role for sid in wiped))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("voters", [1, 3])
+def test_an_absent_observer_delays_a_new_ensemble_only_briefly(voters, seed):
+    group = Group(voters, 1, seed=seed)
+    group.identifying = set(group.nodes)
+    for sid in range(1, voters + 1):
+        group.run(1000 * seed)
+        start(group, sid, joins=None)
+    assert group.run(2000, lambda: group.all_serve(*range(1, voters + 1)))
 
 
 @pytest.mark.parametrize("voters", [1, 3, 5])

@@ -39,6 +39,9 @@ AWAITED_POLLS: Final = 3
 CUT_OFF_POLL: Final = 4
 """An observer, or a voter that reaches no quorum, lets its notification timeout grow only by this
 factor, because such a server learns of a leader only by asking."""
+OBSERVER_POLLS: Final = 3
+"""The notification timeouts for which a new ensemble awaits an observer, which may have data. They
+add up to seven intervals, and an observer asks for a leader after at most CUT_OFF_POLL."""
 YIELD_POLLS: Final = 2
 """The number of notification timeouts before a candidate without a quorum may withdraw."""
 RETURN_POLLS: Final = 4
@@ -515,7 +518,9 @@ class Election:
         """Whether `vote` may win, if it is for the first leader of a new ensemble."""
         if vote.peer_epoch != 0:
             return True
-        if _is_blank(vote) and (self.lacks_founder() or self.observers_with_data()):
+        if _is_blank(vote) and (
+            self.lacks_founder() or self.observers_with_data() or self.awaited_observers()
+        ):
             return False
         return not self.awaited_to_found()
 
@@ -535,6 +540,13 @@ class Election:
         if not self._empty or self._has_founder():
             return frozenset()
         return self.identities.with_final_id(self.electorate.verifier.observers)
+
+    def awaited_observers(self) -> frozenset[int]:
+        """The observers that this empty voter has not heard, while they may still be running."""
+        is_early = self._polls < self.settings.observer_polls
+        if not (is_early and self._empty) or self.electorate.observes or self._has_founder():
+            return frozenset()
+        return self.electorate.verifier.observers - self.identities.heard()
 
     def lacks_founder(self) -> bool:
         """Whether this server has `ensemble.join=true`, and has heard no voter that has false."""

@@ -204,6 +204,12 @@ def founding_wait(core: QuorumPeer) -> Reason:
     if not election.searching or election.fle.proposal.peer_epoch != 0:
         return NO_REASON
     order = "run one voter with ensemble.join=false until the ensemble serves"
+    if absent := election.awaited_to_found() - election.identities.heard():
+        return Reason(
+            "empty_member",
+            f"a new ensemble needs every voter, because an absent one may have data. Start server "
+            f"{_numbers(absent)}. If it has never had data, you can {order}",
+        )
     if observers := election.observers_with_data():
         return Reason(
             "empty_member",
@@ -211,14 +217,7 @@ def founding_wait(core: QuorumPeer) -> Reason:
             f"new one ({describe(core, observers)}). To keep that data, restore a snapshot of the "
             f"observer on a voter. To give it up, {order}",
         )
-    absent = election.awaited_to_found() - election.identities.heard()
-    if not absent:
-        return NO_REASON
-    return Reason(
-        "empty_member",
-        f"a new ensemble needs every voter, because an absent one may have data. Start server "
-        f"{_numbers(absent)}. If it has never had data, you can {order}",
-    )
+    return NO_REASON
 
 
 def _has_nothing_to_join(core: QuorumPeer) -> bool:

@@ -29,7 +29,7 @@ from zkd.storage.identity import new_id
 from zkd.storage.session_key import new_secret
 from zkd.telemetry import logs
 from zkd.tree.settings import TreeSettings
-from zkd.zab.electing.election import CUT_OFF_POLL
+from zkd.zab.electing.election import CUT_OFF_POLL, OBSERVER_POLLS
 from zkd.zab.leading.synchronize import DiffLimits
 from zkd.zab.progress import DiskMarks
 from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
@@ -78,6 +78,7 @@ def core_settings(config: Config) -> ZabSettings:
         election=ElectionSettings(
             brief_ms=BRIEF_FINALIZE_MS,
             witness_ms=(CUT_OFF_POLL + 1) * config.fastleader_min_notification_interval,
+            observer_polls=OBSERVER_POLLS,
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,
             reconfig_enabled=config.reconfig_enabled,
