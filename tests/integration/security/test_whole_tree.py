@@ -64,6 +64,25 @@ def test_one_protected_znode_closes_the_whole_tree(server: testing.Server) -> No
     assert post(server, "restore", INVENTED, empty) == 200
 
 
+def test_a_disabled_command_is_refused_before_the_acls_are_read() -> None:
+    disabled = {"admin.snapshot.enabled": False, "admin.restore.enabled": False}
+    with testing.server(ON | disabled, frontends=1) as server:
+        server.client().create("/vault", b"secret", CLOSED)
+        assert snapshot(server, INVENTED)[0] == 503
+        assert post(server, "restore", INVENTED, b"x") == 503
+
+
+def test_the_limiter_precedes_the_acls_and_counts_no_refused_caller() -> None:
+    with testing.server(ON | {"admin.rateLimiterIntervalInMS": 600_000_000}, frontends=1) as server:
+        server.client().create("/vault", b"secret", CLOSED)
+        assert [snapshot(server, INVENTED)[0] for _ in range(2)] == [403, 403]
+        status, saved = snapshot(server, OWNER)
+        assert status == 200
+        assert snapshot(server, INVENTED)[0] == 429
+        logins = (INVENTED, INVENTED, OWNER, INVENTED)
+        assert [post(server, "restore", login, saved) for login in logins] == [403, 403, 200, 429]
+
+
 def test_a_znode_that_is_protected_during_the_upload_stops_the_restore(
     server: testing.Server,
 ) -> None:

@@ -44,13 +44,12 @@ class Limiter:
         self._last = -math.inf
 
     def wait_s(self) -> float:
-        """Admit a request and return 0, or return the seconds until the next request is
-        admitted."""
-        now = time.monotonic()
-        if (left := self._last + self._interval_s() - now) > 0:
-            return left
-        self._last = now
-        return 0.0
+        """Return the seconds until the next request is admitted; 0 if it is admitted now."""
+        return max(0.0, self._last + self._interval_s() - time.monotonic())
+
+    def take(self) -> None:
+        """Admit a request, which begins a new interval."""
+        self._last = time.monotonic()
 
     def give_back(self) -> None:
         """Undo the last admission, because that request has failed. The next request need not
@@ -70,10 +69,23 @@ class ActionHandler(AnyCommandHandler):
             self.say(200, error=commands.NOT_SERVING)
         return is_serving
 
-    def passes(self, limiter: Limiter, counter: str) -> bool:
-        """Whether the limiter admits the request. If not, the refusal has been sent and counted."""
+    async def passes(self, limiter: Limiter, counter: str) -> bool:
+        """Whether the limiter and the ACLs admit the request. If not, the refusal has been sent.
+
+        A request that comes too soon causes no scan. Only a request that the ACLs admit begins an
+        interval, so a refused caller delays nobody.
+        """
+        assert self.caller is not None
         wait_s = limiter.wait_s()
         if not wait_s:
+            try:
+                await self.demand_tree(self.caller)
+            except Denied as denied:
+                self.refuse(denied)
+                return False
+            wait_s = limiter.wait_s()  # another request may have been admitted during the scan
+        if not wait_s:
+            limiter.take()
             return True
         self.site.metrics.count(counter)
         self.set_header("Retry-After", str(math.ceil(wait_s)))
@@ -146,6 +158,7 @@ class SnapshotHandler(ActionHandler):
     """Take a snapshot in Apache ZooKeeper's format, and send it (`?streaming=false`: do not)."""
 
     command = "snapshot"
+    defers_scan = True
 
     def initialize(self, limiter: Limiter, **common: Any) -> None:  # type: ignore[override]
         super().initialize(**common)
@@ -162,7 +175,7 @@ class SnapshotHandler(ActionHandler):
         if not config.serialize_last_processed_zxid_enabled:
             self.say(500, error="This command requires serializeLastProcessedZxid.enabled=true")
             return
-        if not self.passes(self.limiter, "snapshot_rate_limited_count"):
+        if not await self.passes(self.limiter, "snapshot_rate_limited_count"):
             return
         streaming = self.get_query_argument("streaming", "true").lower() == "true"
         try:
@@ -176,6 +189,7 @@ class SnapshotHandler(ActionHandler):
         try:
             await asyncio.to_thread(whole_tree.demand_snapshot, path, self.caller)
         except Denied as denied:
+            self.limiter.give_back()
             self.refuse(denied)
             return
         self.set_header("last_zxid", taken["zxid"])
@@ -213,6 +227,7 @@ class RestoreHandler(ActionHandler):
     a socket in the runtime directory."""
 
     command = "restore"
+    defers_scan = True
 
     def initialize(self, limiter: Limiter, **common: Any) -> None:  # type: ignore[override]
         super().initialize(**common)
@@ -234,7 +249,7 @@ class RestoreHandler(ActionHandler):
             self.say(503, error="Restores over HTTP are disabled by admin.restore.enabled")
         elif self.request.headers.get("Content-Length", "chunked") == "0":
             self.say(400, error="Request body is required")
-        elif self.passes(self.limiter, "restore_rate_limited_count"):
+        elif await self.passes(self.limiter, "restore_rate_limited_count"):
             assert isinstance(self.request.connection, HTTP1Connection)
             self.request.connection.set_max_body_size(SNAPSHOT_MAX)
             self.request.connection.set_body_timeout(UPLOAD_WITHIN_S)

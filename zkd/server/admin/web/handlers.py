@@ -134,6 +134,10 @@ class Handler(RequestHandler):
     """The admitted caller; None if the route is open and has not asked who calls."""
     needs_caller = False
     """Whether the answer depends on the caller even where the route is open."""
+    defers_scan = False
+    """Whether the handler calls `demand_tree` itself, after its cheaper refusals."""
+    needs_scan = False
+    """Whether the caller lacks the role of the route, and so needs the right on every znode."""
 
     json_indent: int | None = 2
 
@@ -196,14 +200,23 @@ class Handler(RequestHandler):
 
         try:
             loop = asyncio.get_running_loop()
-            caller, needs_scan = await loop.run_in_executor(site.gate_threads, decide)
-            if need is not None and needs_scan:
-                scan = partial(whole_tree.demand_tree, site.config, need, caller)
-                await loop.run_in_executor(site.scan_thread, scan)
+            caller, self.needs_scan = await loop.run_in_executor(site.gate_threads, decide)
         except (ApiError, TimeoutError):
             raise Denied("unavailable", NOT_SERVING) from None
+        if not self.defers_scan:
+            await self.demand_tree(caller)
         self.caller = caller
         return caller
+
+    async def demand_tree(self, caller: Requester) -> None:
+        """Flush the tree and check all its ACLs, if the caller needs that. Raises Denied."""
+        site, need = self.site, self.route.need
+        if need is not None and self.needs_scan:
+            scan = partial(whole_tree.demand_tree, site.config, need, caller)
+            try:
+                await asyncio.get_running_loop().run_in_executor(site.scan_thread, scan)
+            except (ApiError, TimeoutError):
+                raise Denied("unavailable", NOT_SERVING) from None
 
     async def admit_again(self) -> None:
         """Check a login that can end again, because a body can take long. Raises Denied."""
