@@ -192,6 +192,18 @@ VALUES: Mapping[str, Sequence[object]] = {
 }
 OPTIONAL = {"members", "path"}
 """Parameters that are sent although they are not required. The request is also made without."""
+MOMENTS = {"zxid", "action"}
+"""Optional parameters that are sent with each zxid at which the path was written."""
+IGNORED = {
+    *("cursor", "limit", "sort", "prefix", "q", "op"),  # select from what is sent without them
+    *("since_ms", "until_ms", "minutes"),  # the default periods include the whole test
+    *("czxid", "force", "conflicts", "delete_ephemerals", "other_ensemble"),  # guards of writes
+    *("user", "password"),  # the header has the logins
+    "streaming",  # only removes the body
+    *("scope", "until", "older"),  # narrow a plan of the whole subtree, or choose its side
+    "operation",  # chooses which permission `why` explains
+}
+"""Optional parameters that are never sent. One that can add to an answer belongs in OPTIONAL."""
 OF_PAGES = {"after": "0x0"}
 """A plugin's page declares no parameters."""
 
@@ -250,13 +262,18 @@ def is_page(route: Route) -> bool:
     return route.handler.__name__ == "PageHandler"
 
 
+def optional_parameters(route: Route) -> set[str]:
+    return {name for part in _parameters(route) for name, required in part.items() if not required}
+
+
 def _parameters(route: Route) -> tuple[dict[str, bool], dict[str, bool]]:
     """Whether each parameter of the query, and each field of the body, is required."""
     target = route.target
     if isinstance(target, AdminCommand):
-        fields = target.body[1].get("required", ()) if target.body else ()
+        schema = target.body[1] if target.body else {}
         query = {parameter.name: parameter.required for parameter in target.parameters}
-        return query, dict.fromkeys(fields, True)
+        required = schema.get("required", ())
+        return query, {name: name in required for name in schema.get("properties", ())}
     query, body = (
         {name.rstrip("!"): name.endswith("!") for name in getattr(target, part, "").split()}
         for part in ("query", "body")

@@ -65,6 +65,11 @@ def login_required(config: Config) -> bool:
     return config.admin_reading_auth or bool(client_schemes(config))
 
 
+def tenants_are_public(config: Config) -> bool:
+    """Whether the API shows the tenants to every caller, so that metrics need not hide them."""
+    return not (config.roles_required or login_required(config))
+
+
 def client_port_accepts(config: Config, schemes: Set[str]) -> bool:
     """Whether a client with identities of these schemes would be served."""
     wanted = client_schemes(config)

@@ -47,7 +47,7 @@ def lacks_role(config: Config, common_names: Iterable[str]) -> bool:
 
 
 def is_whitelisted(config: Config, word: str) -> bool:
-    """Whether a key of the configuration allows a word. Only then may `mntr` show names."""
+    """Whether a key of the configuration allows a word. Only then may `mntr` show namespaces."""
     is_chosen = "4lw.loopback.whitelist" in config.raw
     nearby = config.four_letter_loopback_whitelist if is_chosen else ()
     return word in config.four_letter_whitelist or word in nearby

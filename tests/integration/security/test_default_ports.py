@@ -171,6 +171,12 @@ def test_no_route_and_no_word_gives_more_than_the_client_port(
         print(f"\n{len(routes)} routes, {len(stranger.WORDS)} words, {count} requests")
 
 
+def test_each_optional_parameter_is_sent_or_ignored_by_name(scene: Scene) -> None:
+    routes = stranger.table(scene.server.files[0])
+    optional = {name for route in routes for name in stranger.optional_parameters(route)}
+    assert optional == stranger.OPTIONAL | stranger.MOMENTS | stranger.IGNORED
+
+
 def test_the_token_is_only_in_its_private_file(scene: Scene) -> None:
     server = scene.server
     file = server.folder / "data1" / "console.url"
@@ -192,6 +198,23 @@ def test_the_token_is_only_in_its_private_file(scene: Scene) -> None:
     files = [one for one in server.folder.rglob("*") if one.is_file() and one != file]
     assert not [one for one in files if token in one.read_bytes()]
     assert not [answer for answer in answers if token in answer]
+
+
+@pytest.mark.parametrize("key", ["", "admin.reading.auth", "roles.required"])
+def test_the_metrics_show_tenants_where_the_api_does(key: str, tmp_path: Path) -> None:
+    with guarded(Kind("digest", PLAIN | ({key: "true"} if key else {})), tmp_path) as server:
+        port, link = server.admin_port, link_header(server.folder / "data1")
+        metric = f"{plants.TENANT}_zkd_tenant_znodes_limit".encode()
+        until(lambda: metric in ask(port, "/commands/monitor", authorization=link).body)
+        mntr = stranger.exchange(server.port, None, b"mntr", source="127.0.0.1")
+        assert b"zk_znode_count" in mntr
+        assert b"_per_namespace" not in mntr
+        shown = [
+            plants.TENANT.encode() in ask(port, "/api/v1/tenants").body,
+            metric in ask(port, "/commands/monitor").body,
+            metric in mntr,
+        ]
+    assert shown == [not key] * 3
 
 
 def test_a_full_quota_is_reported_without_the_name_of_a_closed_znode(tmp_path: Path) -> None:

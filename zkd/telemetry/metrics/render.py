@@ -276,8 +276,8 @@ def has_names(metric: str, label: str) -> bool:
     return label in NAMING_LABELS or metric.startswith("zkd_top_") or is_by_namespace(metric, label)
 
 
-def without_names(merged: dict[str, Any]) -> dict[str, Any]:
-    """A merged dump without the metrics that contain names.
+def without_names(merged: dict[str, Any], *, keep_tenants: bool = False) -> dict[str, Any]:
+    """A merged dump without the metrics that contain names, except those of tenants if asked.
 
     The highest counter of sequential znodes and the highest use of a quota stay, without their
     names, because alerts and `zkd status` need them.
@@ -289,6 +289,8 @@ def without_names(merged: dict[str, Any]) -> dict[str, Any]:
             kept[metric] = {"": max(value.values())}
         elif metric == QUOTA_USED and value:
             kept[metric] = {OTHER: max(value.values())}
-        elif spec is not None and not has_names(metric, spec.label):
+        elif spec is None:
+            continue
+        elif not has_names(metric, spec.label) or (keep_tenants and spec.label == "tenant"):
             kept[metric] = value
     return kept

@@ -26,6 +26,7 @@ from zkd.base.errors import Reason
 from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
 from zkd.base.units import hexadecimal
+from zkd.config.logins import tenants_are_public
 from zkd.config.servers import OBSERVER
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import average, flatten, java_number, without_names
@@ -127,7 +128,7 @@ def render(
     `trace_mask`: for stmk, the mask that came with it (signed), which is set already; crst and
     srst likewise only say what was done. `lines_max` cuts the words whose length grows with the
     number of clients (cons, dump, wchc, wchp) and says how many lines were left out. `stranger`:
-    mntr leaves out the metrics with names, unless `metrics.top.public` is set.
+    mntr leaves out the metrics with names that are not public, unless `metrics.top.public` is set.
     """
     if word == "ruok":
         return b"imok"
@@ -146,7 +147,7 @@ def render(
         reason = [*_reason_lines(gathered), *_holds(peer)] if word in ("srvr", "stat") else []
         return _text([NOT_SERVING, *reason, *_missing(word, gathered)])
     if word == "mntr":
-        return _text(_mntr(gathered, named=not stranger or config.metrics_top_public))
+        return _text(_mntr(gathered, config, stranger=stranger))
     lines = list(_RENDERERS[word](gathered, peer, config))
     if lines_max is not None and word in _UNBOUNDED and len(lines) > lines_max:
         lines[lines_max:] = [f"... {len(lines) - lines_max} more lines"]
@@ -459,10 +460,12 @@ def monitor_head(gathered: Gathered) -> dict[str, str | int]:
     return head
 
 
-def _mntr(gathered: Gathered, *, named: bool) -> Iterable[Line]:
+def _mntr(gathered: Gathered, config: Config, *, stranger: bool) -> Iterable[Line]:
     yield from ((f"zk_{name}", str(value)) for name, value in monitor_head(gathered).items())
     merged = merge(gathered.dumps())
-    for name, number in flatten(merged if named else without_names(merged)):
+    if stranger and not config.metrics_top_public:
+        merged = without_names(merged, keep_tenants=tenants_are_public(config))
+    for name, number in flatten(merged):
         yield f"zk_{name}", java_number(number)
     if gathered.missing:
         yield "zk_missing_processes", str(len(gathered.missing))

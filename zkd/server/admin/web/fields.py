@@ -22,6 +22,7 @@ from zkd.base.system import textfiles
 from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.config.derived import own_line
+from zkd.config.logins import tenants_are_public
 from zkd.config.redaction import shown, shown_file
 from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.telemetry.metrics.registry import merge
@@ -215,8 +216,9 @@ def last_snapshot(seen: CommandInput) -> Fields:
 def monitor_of(seen: CommandInput) -> Fields:
     """All metrics."""
     merged = merge([seen.own_metrics or {}, *seen.gathered.dumps()])
-    metrics = monitor(merged if seen.shows_names else without_names(merged))
-    return {**monitor_head(seen.gathered), **metrics}
+    if not seen.shows_names:
+        merged = without_names(merged, keep_tenants=tenants_are_public(seen.config))
+    return {**monitor_head(seen.gathered), **monitor(merged)}
 
 
 def nothing(seen: CommandInput) -> Fields:
