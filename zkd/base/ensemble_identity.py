@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 EPOCH_JUMP: Final = 1024
-"""A restore or a recovery skips this many epochs, for elections that its source has missed."""
+"""A restore, a recovery, or a leader of a wiped quorum skips this many epochs, for elections that
+its data has missed."""
 
 EPOCH_MAX: Final = 2**31 - 1
 

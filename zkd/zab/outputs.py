@@ -473,6 +473,14 @@ class Stranger:
 
 
 @dataclass(frozen=True, slots=True)
+class QuorumWiped:
+    """The voters `sids` are a quorum, and are empty. What they committed after `zxid` is lost."""
+
+    sids: frozenset[int]
+    zxid: int
+
+
+@dataclass(frozen=True, slots=True)
 class HandOverAsked:
     """An operator on another server wants `to` to lead: answer with the input `HandOver`."""
 
@@ -543,6 +551,7 @@ Output = (
     | Suspected
     | LeaderBelow
     | Stranger
+    | QuorumWiped
     | HandOverAsked
     | HandOverRefused
     | Halt

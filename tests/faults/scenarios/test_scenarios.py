@@ -100,6 +100,8 @@ OF_THE_SIMULATION = {
     *("forget the promised epoch", "install without the rows above"),
     *("commit a reconfiguration by the old quorum", "activate what is proposed"),
     *("admit strangers", "settle an id without a quorum", "count empty voters"),
+    *("found by a quorum", "trust data without an id", "let empty voters choose an ensemble"),
+    "take the id before the snapshot",
     *("put nothing aside", "ignore the floor", "overlook a stalled disk"),
     *("serve without a lease", "confirm without a quorum", "offer no side connection"),
     *("keep a second stream", "confirm at the relay"),

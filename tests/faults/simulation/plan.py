@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from tests.faults.zab.group import SETTINGS, Group, membership
 from zkd.config.servers import Membership
+from zkd.zab.electing.election import OBSERVER_POLLS
 from zkd.zab.leading.synchronize import DiffLimits
 from zkd.zab.settings import ZabSettings
 
@@ -193,6 +194,7 @@ class Plan:
                 SETTINGS.election,
                 reconfig_enabled=self.versions,
                 witness_ms=250,
+                observer_polls=OBSERVER_POLLS if self.seed >= STRANGERS else 0,
                 trusts_new_members=self.seed >= MARKED,
                 authenticated=self.seed % 2 == 0,
             ),

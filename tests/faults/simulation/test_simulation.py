@@ -43,11 +43,20 @@ MET = [
 ]
 
 
-def rerun(seed):
-    """Return the life in which a seed has found a fault. It must hold with today's rules too."""
-    assert run(seed).failure is None
+def recorded_life(seed):
     with recorded_lives():
         return run(seed)
+
+
+@pytest.fixture
+def rerun(sources):
+    """Returns the life in which a seed has found a fault. It must hold with today's rules too."""
+
+    def both_lives(seed):
+        assert run(seed).failure is None
+        return sources.submit(recorded_life, seed).result()
+
+    return both_lives
 
 
 def test_nothing_is_lost_and_all_heal() -> None:
@@ -131,7 +140,7 @@ def test_no_empty_or_foreign_tree_is_served_while_a_member_has_the_data(seeds):
 
 @pytest.mark.suite("faults")
 @pytest.mark.parametrize("seed", [203110, 203631, 953253])
-def test_a_recovery_ends_the_stall_after_an_undetected_rollback(seed: int) -> None:
+def test_a_recovery_ends_the_stall_after_an_undetected_rollback(seed: int, rerun) -> None:
     assert rerun(seed).failure is None
 
 
@@ -253,59 +262,59 @@ def test_a_leader_that_was_contradicted_is_no_obstacle_afterwards() -> None:
     assert run(11161, undone=LATER).failure is None
 
 
-def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_epoch() -> None:
+def test_a_wiped_voter_does_not_elect_a_restored_one_that_has_missed_the_first_epoch(rerun) -> None:
     """The two settled a second ID, without the writes since the restore."""
     assert rerun(40866).failure is None
 
 
-def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transaction() -> None:
+def test_a_wiped_voter_does_not_elect_one_that_crashed_before_the_first_transaction(rerun) -> None:
     """That one had neither a transaction nor a settled ID, and passed for a founder."""
     assert rerun(41806).failure is None
 
 
-def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum() -> None:
+def test_an_ensemble_is_recovered_after_an_old_volume_has_cost_the_quorum(rerun) -> None:
     """Two of three voters put their data aside, and then wait for an operator."""
     assert rerun(41530).failure is None
 
 
-def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing() -> None:
+def test_a_voter_of_a_lost_history_does_not_keep_the_others_from_electing(rerun) -> None:
     """It withheld its vote, and its mark made the restarted leader wait for that vote."""
     assert rerun(138313).failure is None
 
 
 @pytest.mark.parametrize(("seed", "emptied"), [(101434, 2), (102694, 2), (137241, 1)])
-def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied):
+def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed, emptied, rerun):
     result = rerun(seed)
     assert (result.failure, result.counts["emptied observers"]) == (None, emptied)
 
 
-def test_committed_data_is_put_aside_although_two_leaders_have_used_the_last_epoch() -> None:
+def test_committed_data_is_put_aside_although_two_leaders_have_used_the_last_epoch(rerun) -> None:
     result = rerun(55866)
     assert not result.failure
     assert result.counts["put aside"]
 
 
-def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
+def test_a_configuration_whose_transaction_never_came_is_not_activated(rerun) -> None:
     """A learner had it from NEWLEADER, and was elected."""
     assert rerun(43057).failure is None
 
 
-def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
+def test_a_server_with_a_new_role_puts_nothing_aside(rerun) -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
     assert rerun(40975).failure is None
 
 
-def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same() -> None:
+def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same(rerun) -> None:
     """It counted by an edited list that had never served, and waited for a voter without a log."""
     assert rerun(48080).failure is None
 
 
-def test_a_leader_that_is_elected_again_after_its_retirement_retires_again() -> None:
+def test_a_leader_that_is_elected_again_after_its_retirement_retires_again(rerun) -> None:
     """Until then a member did not find it, because all lists called it an observer."""
     assert rerun(46796).failure is None
 
 
-def test_all_servers_rank_the_voters_of_a_list_alike_that_is_both_kept_and_proposed() -> None:
+def test_all_servers_rank_the_voters_of_a_list_alike_that_is_both_kept_and_proposed(rerun) -> None:
     """The servers that kept it voted for one candidate, and those that heard of it for another."""
     assert rerun(44372).failure is None
 
@@ -316,7 +325,7 @@ def test_nobody_votes_for_what_a_server_was() -> None:
 
 
 @pytest.mark.parametrize("seed", [10628, 11575])
-def test_the_best_vote_is_repeated_though_others_repeat_theirs(seed: int) -> None:
+def test_the_best_vote_is_repeated_though_others_repeat_theirs(seed: int, rerun) -> None:
     """Members had been changed, and the server with the longest log was silent for ever."""
     assert rerun(seed).failure is None
 

@@ -106,5 +106,6 @@ def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: Ru
         only_srvr = {"4lw.commands.whitelist": "srvr", "4lw.loopback.whitelist": "srvr"}
         with closing(testing.Server(only_srvr)) as copy:
             copy_data(member.data_dir, copy.data_dir)
+            (copy.data_dir / "myid").unlink()
             copy.start()
             assert_fails(run_zkd("ensemble", "restart", copy.hosts, "--plan"), "not_a_member")

@@ -137,7 +137,10 @@ def test_a_refusal_has_the_question_that_explains_it(ann: Api) -> None:
     refusal = ann.send("POST", "/znode", {"data": None}, path="/team/frozen/new").json
     assert refusal["why"] == {"path": "/team/frozen/new", "operation": "create"}
     assert ann.get("/why", **refusal["why"])["verdict"] == "refused"
-    assert ann.send("GET", "/sessions").json["why"] == {"path": "/", "operation": "get"}
+    assert ann.send("GET", "/children", path="/").json["why"]["path"] == "/"
+    assert "why" not in ann.send("GET", "/sessions").json, (
+        "it needs a role, and no ACL explains that"
+    )
 
 
 @pytest.mark.suite("console")

@@ -155,6 +155,8 @@ def test_a_wiped_majority_waits_for_the_member_with_the_data():
         ensemble.start(3)
         ensemble.all_serve()
         assert all("/precious" in seen(server.port) for server in (one, two, three))
+        assert 'member.quorum_wiped servers="1, 2"' in three.log.read_text()
+        assert create(one, "/later") >> 32 > 1024
 
 
 def test_the_only_voter_founds_nothing_beside_an_observer_with_the_data():
@@ -174,6 +176,10 @@ def test_one_key_founds_an_ensemble_without_the_absent_voter():
         ensemble.put(1, **{"ensemble.join": "false"})
         ensemble.start(1, 2)
         ensemble.all_serve()
+        one = ensemble.servers[1]
+        until(lambda: "member.founding_allowed" in one.log.read_text())
+        checked = zkd_process("config", "check", config_of(one), "--json", status=None)
+        assert "founding_allowed" in checked.stdout
 
 
 def test_a_majority_that_is_told_to_join_waits_for_the_data():
@@ -403,6 +409,7 @@ def test_a_copy_never_reaches_its_original_and_serves_after_a_fork():
             alone.start()
             create(alone, "/test")
             assert identity.read(alone.data_dir).copy_of == (original,)
+            assert not (alone.data_dir / "ensemble.key").exists()
         assert "/test" not in seen(ensemble.servers[2].port)
         assert not any("sid=9" in server.log.read_text() for server in ensemble.servers.values())
 

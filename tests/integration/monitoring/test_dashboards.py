@@ -68,6 +68,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Prometheus,
         "ssl.keyStore.location": authority.issue("server", days=3),
         "ssl.trustStore.location": authority.trusted,
         "backup.to": folder,
+        "metrics.top.public": "true",
         "tenant.shop.paths": "/a",
         **{f"tenant.shop.{limit}": 1000 for limit in ("requests", "znodes", "bytes", "watches")},
     }

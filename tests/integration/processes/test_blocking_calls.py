@@ -54,6 +54,7 @@ BETWEEN_MEMBERS = {
     "quorum.auth.learnerRequireSasl": "true",
     "quorum.auth.serverRequireSasl": "true",
     "server.3": "absent.invalid:2888:3888;absent.invalid:2181",
+    "ensemble.join": "false",
 }
 
 

@@ -11,6 +11,7 @@ from tests.faults.zab.group import SETTINGS, Group
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.server.peer.member.hindrances import election_blocker, founding_wait
 from zkd.zab import identities
+from zkd.zab import outputs as o
 from zkd.zab.electing.election import OBSERVER_POLLS
 from zkd.zab.electing.votes import Notification, ServerState
 
@@ -79,6 +80,28 @@ def test_a_founder_needs_only_a_quorum(founder, other):
     start(group, other, joins=None)
     start(group, founder, joins=False)
     assert group.run(5000, lambda: group.all_serve(founder, other))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_zxids_do_not_repeat_after_a_wiped_majority_has_lost_an_epoch(seed):
+    group = new_group(3, seed)
+    start(group, joins=None)
+    assert group.run(5000, group.all_serve)
+    assert group.write(b"kept")
+    group.run(500)
+    for node in group.nodes.values():
+        node.crash()
+    start(group, 2, 3, joins=None)
+    assert group.run(5000, lambda: group.all_serve(2, 3))
+    lost_epoch = group.leader().epoch
+    for sid in (2, 3):
+        group.mount(group.nodes[sid], Disk())
+    group.without = frozenset({"leaders"})
+    start(group, joins=None)
+    assert group.run(5000, group.all_serve)
+    assert group.leader().epoch > lost_epoch
+    (report,) = [one for one in group.nodes[1].outputs if isinstance(one, o.QuorumWiped)]
+    assert report.sids == {2, 3}
 
 
 def test_the_data_of_a_standalone_server_founds_no_ensemble_beside_an_absent_voter():

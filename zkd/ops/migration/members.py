@@ -101,8 +101,13 @@ class MemberProbe:
         return self.is_quorum(members) and any(member.mode == "leader" for member in members)
 
     def can_elect(self) -> bool:
-        """Whether this server and the other running members are a quorum."""
-        running = {member.id or 0 for member in self.others() if member.mode or member.waits}
+        """Whether this server and the other running members are a quorum. A zkd member that takes
+        this server's data for another ensemble's does not count."""
+        running = {
+            member.id or 0
+            for member in self.others()
+            if (member.mode or member.waits) and member.status.hindrance.code != "other_ensemble"
+        }
         own = self._config.my_id or 0
         return verifier_of(self._config.membership).contains_quorum(running | {own})
 

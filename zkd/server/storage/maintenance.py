@@ -20,7 +20,7 @@ from zkd.base.system import rights
 from zkd.base.system.files import sync_folder
 from zkd.config import remembered
 from zkd.ops.archive.space import survey_of
-from zkd.storage import identity
+from zkd.storage import identity, session_key
 from zkd.storage.errors import DiskFull
 from zkd.storage.files import HISTORY_NAME, MEMBERS_NAME, PENDING_RESTORES
 from zkd.storage.repair.aside import JOURNAL
@@ -163,6 +163,7 @@ def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
     try:
         if _is_of_member(data_dir, before):
             identity.write(data_dir, before.forked(epoch))
+            session_key.discard(data_dir)
             (data_dir / MEMBERS_NAME).unlink()
             log.warning("storage.forked", original=before.id)
         identity.settle(data_dir)

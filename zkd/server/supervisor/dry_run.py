@@ -28,6 +28,7 @@ from zkd.server.frontend.logins.authenticator import required_schemes
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
 from zkd.server.supervisor import client_ports
+from zkd.storage import identity
 from zkd.storage.errors import LogMissing
 from zkd.storage.files import find_log
 from zkd.storage.repair import lost_log, recovery
@@ -53,6 +54,7 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
         (Level.ERROR, "dataDir", _open_files),
         (Level.WARNING, "dataDir", _files_to_close),
         (Level.ERROR, "dataDir", _data),
+        (Level.WARNING, "ensemble.join", _founding),
         (Level.ERROR, "clientPort", _ports),
         # A unit may grant the other user a capability.
         (Level.WARNING if _service_user(config) else Level.ERROR, "clientPort", _low_ports),
@@ -126,6 +128,18 @@ def _data(config: Config) -> None:
     with suppress(OSError, *tolerated):  # `prepare` has reported an OSError
         if not find_log(config.data_log_dir).exists():
             recovery.refuse_without_log(config.data_dir, config.data_log_dir, settings)
+
+
+def _founding(config: Config) -> None:
+    founds = config.distributed and config.ensemble_join is False
+    if founds and identity.read_or_empty(config.data_dir).settled:
+        raise OperatorError(
+            "the ensemble exists, and with ensemble.join=false a majority that loses its disks "
+            "would serve an empty tree",
+            str(config.source or config.data_dir),
+            "remove the key",
+            code="founding_allowed",
+        )
 
 
 def _ports(config: Config) -> None:

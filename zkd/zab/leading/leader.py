@@ -24,6 +24,7 @@ import enum
 from collections.abc import Sequence
 from typing import Final
 
+from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import (
@@ -54,6 +55,7 @@ from zkd.zab.outputs import (
     HandOverAsked,
     HandOverRefused,
     LearnerRequest,
+    QuorumWiped,
     RevalidateAsked,
     SendProposals,
     Serving,
@@ -168,6 +170,7 @@ class Leader:
             return
         if phase is LeaderPhase.DISCOVERY:
             self.phase = LeaderPhase.PROMISING
+            self._skip_forgotten_epochs()
             state.save_epochs(self.epoch, state.current)
         elif phase is LeaderPhase.EPOCH_ACK:
             self.phase = LeaderPhase.ADOPTING
@@ -178,6 +181,14 @@ class Leader:
         else:
             self._settle_identity()
             self._serve()
+
+    def _skip_forgotten_epochs(self) -> None:
+        """If a quorum has lost its data, choose an epoch above any that it can have used, as a
+        restore does. Otherwise zxids would repeat, and clients that have seen them be refused."""
+        own, wiped = self.state.identity, self._quorum.wiped_quorum()
+        if wiped and own is not None and own.settled:
+            self.epoch = min(self.epoch + EPOCH_JUMP, _EPOCH_MAX)
+            self.state.out.append(QuorumWiped(wiped, self.history_end))
 
     def epochs_saved(self) -> None:
         """Enter the next phase if the new acceptedEpoch or currentEpoch is now durable."""

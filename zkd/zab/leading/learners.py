@@ -313,6 +313,13 @@ class PhaseQuorum:
         forgetful = self._empty | self.rolled_back
         return awaited_voters(map(verifier_of, lists), self.tracker.acked, forgetful)
 
+    def wiped_quorum(self) -> frozenset[int]:
+        """The empty voters, if they were a quorum under an earlier leader. They may then have
+        committed writes, and used epochs, that no other server knows."""
+        verifiers = [verifier_of(served.membership) for served in self._state.lists]
+        is_quorum = any(verifier.contains_quorum(self._empty) for verifier in verifiers)
+        return frozenset(self._empty if is_quorum else ())
+
 
 class Disputes:
     """The mismatches of tree digests that followers have reported to one leader.

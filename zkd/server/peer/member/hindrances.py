@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from zkd.config import Config
     from zkd.telemetry.logs import Log
-    from zkd.zab.outputs import LeaderBelow, RoleChanged, SaveIdentity, Stranger
+    from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, SaveIdentity, Stranger
     from zkd.zab.peer import QuorumPeer
 
 OTHER_ENSEMBLE: Final = "other_ensemble"
@@ -49,6 +49,7 @@ class IdentityKeeper:
         self._unreported: list[tuple[Stranger, float]] = []
         """The servers of other ensembles that are still to be logged, each with the latest time."""
         self._identity: EnsembleIdentity | None = None
+        self._founds = config.ensemble_join is False
         self._wait = NO_REASON
         self._report_at: float | None = None
 
@@ -95,6 +96,26 @@ class IdentityKeeper:
                 mend=_remedy(output.sid, output.theirs, output.ours),
             )
 
+    def quorum_wiped(self, output: QuorumWiped) -> None:
+        self._log.error(
+            "member.quorum_wiped",
+            servers=_numbers(output.sids),
+            zxid=hex(output.zxid),
+            what="most voters have lost their data, so the ensemble continues from this server's. "
+            "Writes that it has missed are lost",
+            mend="check the applications' latest writes; a backup or an observer may have them",
+        )
+
+    def serves(self) -> None:
+        """Warn once if the order to found an ensemble is still in the configuration."""
+        if self._founds:
+            self._founds = False
+            self._log.warning(
+                "member.founding_allowed",
+                what="with ensemble.join=false, a wiped majority would serve an empty tree",
+                mend="the ensemble exists now, so remove that key from the configuration",
+            )
+
     def watch(self, core: QuorumPeer | None, now: float) -> None:
         """Log strangers, and an election that has waited REPORT_AFTER_S for absent servers."""
         wait = NO_REASON
@@ -103,12 +124,16 @@ class IdentityKeeper:
         if core is not None and not core.serving:
             wait = _waits_for(core)
             wait = wait if wait.code else founding_wait(core)
-        # The text about another ensemble has ages, which change all the time.
-        if wait != self._wait and not wait.code == self._wait.code == OTHER_ENSEMBLE:
+        if _without_trees(wait) != _without_trees(self._wait):
             self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait.code else None
         elif self._report_at is not None and now >= self._report_at:
             self._report_at = None
             self._log.warning("member.waits", reason=wait.text, code=wait.code)
+
+
+def _without_trees(reason: Reason) -> str:
+    """Return a reason's text up to its description of trees, whose ages change all the time."""
+    return reason.text.partition("(")[0]
 
 
 def election_blocker(core: QuorumPeer) -> Reason:
@@ -164,10 +189,12 @@ def _waits_for(core: QuorumPeer) -> Reason:
             "`zkd ensemble recover` on the server with the highest zxid",
         )
     if awaited:
+        present = core.election.identities.heard() & core.election.electorate.voters
         return Reason(
             "empty_member",
             "an empty server does not vote while an absent server may have newer data. Start "
-            f"server {_numbers(awaited)}. If that is impossible, stop the empty servers and run "
+            f"server {_numbers(awaited)}. If that is impossible, check that the remaining data is "
+            f"the right one ({describe(core, present)}). Then stop the empty servers, and run "
             "`zkd ensemble recover` on the server with the highest zxid",
         )
     if role is None and _has_nothing_to_join(core):
@@ -203,7 +230,7 @@ def founding_wait(core: QuorumPeer) -> Reason:
     election = core.election
     if not election.searching or election.fle.proposal.peer_epoch != 0:
         return NO_REASON
-    order = "run one voter with ensemble.join=false until the ensemble serves"
+    order = "start one voter with ensemble.join=false, and remove that key when it serves"
     if absent := election.awaited_to_found() - election.identities.heard():
         return Reason(
             "empty_member",

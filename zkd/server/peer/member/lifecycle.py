@@ -133,6 +133,7 @@ class Lifecycle:
             o.SaveProgress: self._progress.save,
             o.RolledBack: self._progress.report,
             o.Stranger: self.identity.stranger,
+            o.QuorumWiped: self.identity.quorum_wiped,
             o.RoleChanged: self._role_changed,
             o.Serving: self._serving,
             o.Confirmed: self.confirmations.confirmed,
@@ -325,6 +326,7 @@ class Lifecycle:
         self._trusted = True
         self.disk.keep_old_data("")
         self.conflict.clear()
+        self.identity.serves()
         self._sessions.serves(output.epoch)
         self.divergence.serves(self._service.committed)
         took_ms = self._metrics.serving(output.role)
