@@ -202,6 +202,11 @@ def test_observers_serve_old_data() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
+def test_a_foreign_log_of_the_same_epoch_confirms_no_early_commit():
+    """The leader took its last zxid for an acknowledgment."""
+    assert run(1007653).failure is None
+
+
 def test_old_volumes_are_found() -> None:
     results = [run(seed) for seed in range(MARKED, MARKED + 20)]
     assert {one.plan.seed: one.failure for one in results if one.failure} == {}

@@ -24,6 +24,7 @@ from tests.faults.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
 from zkd.zab.electing.lists import Served
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
 from zkd.zab.zxid import epoch_of
 
@@ -111,13 +112,16 @@ class Volumes:
         return all(len(voters) >= 3 and not voters & empty for voters in self._voters())
 
     def rollback_has_cost_the_quorum(self) -> bool:
-        """Whether an old volume that was noticed too late has left most voters without a vote."""
+        """Whether an old volume that was noticed too late has left most voters without a vote, or
+        has revived the member list from before a reconfiguration beside the present one."""
         group, voters = self.group, self.group.checks.voters
         states = [node.peer.state for node in group.nodes.values() if node.peer is not None]
         unfit = group.guarantees.servers_with_data_aside()
         unfit |= group.guarantees.accused & self.rolled_back
         unfit |= {state.sid for state in states if state.rolled_back or not state.trusted}
-        return bool(self.rolled_back) and 2 * len(unfit.intersection(voters)) > len(voters)
+        leaders = [n for n in group.nodes.values() if n.serving and n.role is ServerState.LEADING]
+        is_stalled = 2 * len(unfit.intersection(voters)) > len(voters)
+        return bool(self.rolled_back) and (is_stalled or len(leaders) > 1)
 
     def empty_observers_that_are_ahead(self) -> None:
         """After an old volume a leader may use an epoch again. An observer that has more of that

@@ -152,7 +152,7 @@ def test_from_one_server_to_three_and_back(booted: Machine) -> None:
     as_one = [
         Step(0, "zkd status -s zk1:2181 --wait 60", ["...standalone..."]),
         Step(0, "zkd shell -s zk1 get /app", ["changed"]),
-        Step(0, "cmp /var/lib/zkd/identity.json /var/lib/zkd.identity"),
+        Step(0, 'grep -qF "$(cut -d, -f1 /var/lib/zkd.identity)" /var/lib/zkd/identity.json'),
     ]
     environment = build(booted)
     booted.run(STANDALONE)

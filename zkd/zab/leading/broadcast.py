@@ -232,7 +232,8 @@ class Broadcast:
         synchronization does not remove that. False if the other followers must commit it first."""
         early = self._early.get(handler.sid, 0)
         if early > self.committed:
-            if handler.rolled_back or epoch_of(handler.last_zxid) != self._epoch:
+            has_other_log = handler.rolled_back or handler.has_foreign_data
+            if has_other_log or epoch_of(handler.last_zxid) != self._epoch:
                 return False  # its log does not show what it has delivered
             self._commit_up_to(min(early, handler.last_zxid))
         self._early.pop(handler.sid, None)
