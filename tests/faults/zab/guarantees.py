@@ -119,7 +119,7 @@ class Guarantees:
                 self._put_aside.discard((node.sid, node.delivered))
         elif isinstance(what, o.Append | o.Truncate):
             is_replaced = node.peer.state.installing is not None
-            self._demand(is_replaced, "strangers", f"{node.sid} goes on with alien data: {name}")
+            self._demand(is_replaced, "strangers", f"{node.sid} continues alien data: {name}")
 
     def _replaces(self, node: Node, *, kept: bool) -> None:
         """`kept`: the last transaction that the server has delivered stays."""

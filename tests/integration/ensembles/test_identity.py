@@ -275,7 +275,7 @@ def test_a_stranger_without_an_id_wins_no_election(kind, tmp_path):
 
 
 def test_data_that_a_stranger_replaces_during_a_migration_is_put_aside(tmp_path):
-    """While server 3 runs Apache ZooKeeper, its volume cannot be told from a foreign one."""
+    """While server 3 runs Apache ZooKeeper, nothing marks its volume as foreign."""
     with Ensemble("ZZA") as ensemble:
         one, two, three = ensemble.servers.values()
         three.stop()

@@ -1,4 +1,4 @@
-"""Measures the size and the age of a member's tree, and describes those of two ensembles."""
+"""Measures the size and the age of a member's tree, and describes two ensembles by them."""
 
 from __future__ import annotations
 
