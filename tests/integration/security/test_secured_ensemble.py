@@ -52,7 +52,8 @@ def example(language, beginning, ensemble):
 
 def test_three_members_serve_with_grade_a(ensemble):
     assert re.search("server 1 .*waiting .*quorum", ensemble.said[1])
-    assert re.search("created /app .*user app", ensemble.said[2])
+    assert re.search("server 2 .*waiting .*voters.*127.0.0.3", ensemble.said[2])
+    assert re.search("created /app .*user app", ensemble.said[3])
     assert all(said.endswith("Grade A\n") for said in ensemble.said.values())
     servers = json.loads(ensemble.run("status", "--json", "--wait", "60"))["servers"]
     assert sorted(one["mode"] for one in servers) == ["follower", "follower", "leader"]

@@ -139,7 +139,7 @@ def install(
 ) -> None:
     """Install a member's DIRECTORY from `zkd ensemble create` on this host, and start the server.
 
-    Once a quorum is running, the command also restricts the ACL of the root znode and creates the
+    Once the ensemble serves, the command also restricts the ACL of the root znode and creates the
     users' znodes. Run it again to install new certificates and users; the data and zoo.cfg are
     kept.
     """

@@ -49,6 +49,7 @@ from zkd.ops.local.first_directories import put_data_aside
 from zkd.ops.local.processes import folder_of_server
 from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.storage.files import PERMIT_NAME, is_locked
+from zkd.telemetry.status.reasons import NEEDS_ALL_VOTERS
 from zkd.zab.quorum import verifier_of
 
 _LOOK_AGAIN_S = 0.2
@@ -122,7 +123,7 @@ def install(
             say(f"started process {process.pid}, which will not survive a reboot; its log is {log}")
         runs = start != "no" or is_locked(member.data_dir)
     if not runs:
-        say(f"start `zkd serve {member.config}`; run this command again when a quorum is running")
+        say(f"start `zkd serve {member.config}`; run this command again when the voters run")
     serving = runs and _finish(member, config, process, wait_s, say)
     mark = grade(risks(config, share_a_ca))
     return InstalledMember(
@@ -200,7 +201,7 @@ def _finish(
     wait_s: float,
     say: Callable[[str], None],
 ) -> bool:
-    """Wait for the server, and set the first ACLs if a quorum runs. Returns whether it serves."""
+    """Wait for the server, and set the first ACLs if it can serve. Returns whether it does."""
 
     password = read_text(member.config_dir / names.OPERATOR_PASSWORD).strip()
     access = Access(
@@ -225,9 +226,13 @@ def _finish(
             with ThreadPoolExecutor() as threads:
                 voters = list(threads.map(asked, config.membership.voters()))
             running = {voter.id or 0 for voter in voters if voter.waits or voter.status.serving}
+            absent = ", ".join(voter.host for voter in voters if voter.id not in running)
             if not verifier_of(config.membership).contains_quorum(running):
-                absent = ", ".join(voter.host for voter in voters if voter.id not in running)
                 say(f"server {member.id} is waiting for a quorum; no response yet from {absent}")
+                return False
+            if absent and all(_awaits_voters(one) for one in voters if one.id in running):
+                say(f"server {member.id} is waiting for all voters; no response yet from {absent}")
+                say("no ACL is set yet: install the last voter, or run this again when it runs")
                 return False
         if time.monotonic() >= end:
             raise OperatorError(
@@ -250,6 +255,11 @@ def _finish(
         what = f"the ACLs could not be set: {error}"
         raise OperatorError(what, own.status.server, "run this command again") from None
     return True
+
+
+def _awaits_voters(voter: MemberInfo) -> bool:
+    """Whether a quorum is not enough for this voter, as in a new ensemble."""
+    return NEEDS_ALL_VOTERS in voter.status.hindrance.text
 
 
 def _advice(host: str) -> str:
