@@ -240,6 +240,10 @@ def test_no_route_gives_more_than_the_client_port(
         others = [caller for caller in trial.callers if not caller.is_owner]
         for name, wanted in OWNER_GETS.items():
             owner = owners[name.startswith("console_")]  # by cookie in the console
+            if (kind, name) == ("by path", "snapshot"):  # such a scheme needs role.backup
+                asked = trial.requests(lambda route: route.name == "snapshot")
+                assert {trial.ask(owner, one).status for one in asked} == {403}
+                continue
             until(lambda: wanted <= trial.owner_gets(name, owner), why=name)  # noqa: B023
         for caller in others:
             assert not caller.knows & {"nameQchildQ", "valueQclosedQ", "valueQoldQ", "valueQhashQ"}
