@@ -280,7 +280,8 @@ def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) 
 
 @pytest.mark.suite("ensembles")
 def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
-    settings = SETTINGS | {
+    without_roles = {key: value for key, value in SETTINGS.items() if not key.startswith("role.")}
+    settings = without_roles | {
         "standaloneEnabled": "false",
         "enforce.auth.enabled": "true",
         "enforce.auth.schemes": "digest",

@@ -24,8 +24,6 @@ MISSING: Final = "Missing process: "
 """The label of a process whose part is missing from the answer."""
 
 NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")
-NEEDS_ALL_VOTERS: Final = "a new ensemble needs every voter"
-"""A part of the text of NO_LEADER, by which `zkd ensemble install` knows that waiting is futile."""
 DISK_FULL: Final = Reason("disk_full", "the disk is full")
 STALE: Final = Reason("data_too_old", "its data is older than observer.maxStaleness")
 """The reason of an observer that has a role, and refuses all clients even so."""

@@ -48,8 +48,8 @@ from zkd.ops.local import listeners, units
 from zkd.ops.local.first_directories import put_data_aside
 from zkd.ops.local.processes import folder_of_server
 from zkd.plugins.checking import check_plugins, with_contradictions
+from zkd.storage import identity
 from zkd.storage.files import PERMIT_NAME, is_locked
-from zkd.telemetry.status.reasons import NEEDS_ALL_VOTERS
 from zkd.zab.quorum import verifier_of
 
 _LOOK_AGAIN_S = 0.2
@@ -230,7 +230,7 @@ def _finish(
             if not verifier_of(config.membership).contains_quorum(running):
                 say(f"server {member.id} is waiting for a quorum; no response yet from {absent}")
                 return False
-            if absent and all(_awaits_voters(one) for one in voters if one.id in running):
+            if absent and _awaits_all_voters(config, voters):
                 say(f"server {member.id} is waiting for all voters; no response yet from {absent}")
                 say("no ACL is set yet: install the last voter, or run this again when it runs")
                 return False
@@ -257,9 +257,11 @@ def _finish(
     return True
 
 
-def _awaits_voters(voter: MemberInfo) -> bool:
-    """Whether a quorum is not enough for this voter, as in a new ensemble."""
-    return NEEDS_ALL_VOTERS in voter.status.hindrance.text
+def _awaits_all_voters(config: Config, voters: list[MemberInfo]) -> bool:
+    """Whether a quorum is not enough, because this server is empty and no voter serves."""
+    is_empty = not identity.read_or_empty(config.data_dir).id
+    has_leader = any(voter.status.serving for voter in voters)
+    return is_empty and not has_leader and config.ensemble_join is not False
 
 
 def _advice(host: str) -> str:

@@ -13,7 +13,6 @@ from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration
 from zkd.server.peer.member.extent import describe
 from zkd.storage import identity
-from zkd.telemetry.status.reasons import NEEDS_ALL_VOTERS
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.state import DISK_STALLED
@@ -235,7 +234,7 @@ def founding_wait(core: QuorumPeer) -> Reason:
     if absent := election.awaited_to_found() - election.identities.heard():
         return Reason(
             "empty_member",
-            f"{NEEDS_ALL_VOTERS}, because an absent one may have data. Start server "
+            f"a new ensemble needs every voter, because an absent one may have data. Start server "
             f"{_numbers(absent)}. If it has never had data, you can {order}",
         )
     if observers := election.observers_with_data():
