@@ -207,6 +207,10 @@ def test_a_foreign_log_of_the_same_epoch_confirms_no_early_commit():
     assert run(1007653).failure is None
 
 
+def test_a_decision_is_canceled_if_a_voters_id_excludes_its_candidate():
+    assert run(1009615).failure is None
+
+
 def test_old_volumes_are_found() -> None:
     results = [run(seed) for seed in range(MARKED, MARKED + 20)]
     assert {one.plan.seed: one.failure for one in results if one.failure} == {}

@@ -251,6 +251,7 @@ class Election:
         actions: list[Action] = []
         fle.reach(sid)
         self.origins.hear(sid)
+        fle.recount()
         if self._is_rejected(fle.proposal):  # a vote cannot be taken back within its round
             actions += fle.enter_round(max(fle.round + 1, theirs.round), fle.own_vote)
         if self._cut_off and self._reaches_quorum():
