@@ -42,4 +42,5 @@ def read_symptoms(
         events=events,
         time_ms=int(time.time() * 1000),
         backups=failed_backups(data_dir) if data_dir and with_secrets else Attempts(),
+        shows_paths=with_secrets,
     )

@@ -138,6 +138,8 @@ class Symptoms:
     """The Unix time of the reading, from which the ages of `events` are counted."""
     backups: Attempts = field(default_factory=Attempts)
     """The failed backups, for a reader of dataDir only: the error can quote a command."""
+    shows_paths: bool = False
+    """The reader has access to dataDir, so a problem may name a znode that ACLs hide."""
     exposed_remedy: str = "see zkd doctor files CONFIG"
     """The command that closes exposed files, if the server's directories are known."""
 
@@ -408,9 +410,11 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
                 text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
                 action = f"Raise `tenant.{tenant}.{what}`, or reduce the application's usage."
                 yield Problem(WARNING, "tenant_near_limit", text, action, None)
-    percent = max(_by_label(seen, "zkd_quota_used_percent").values(), default=0)
+    used_quotas = _by_label(seen, "zkd_quota_used_percent").items()
+    percent, name = max(((share, name) for name, share in used_quotas), default=(0.0, ""))
     if percent > 100 * LIMIT_SHARE:
-        text = f"A subtree uses {percent:,.0f}% of its hard quota."  # ACLs may hide its path
+        subtree = f"A subtree of /{name}" if seen.shows_paths else "A subtree"
+        text = f"{subtree} uses {percent:,.0f}% of its hard quota."
         action = (
             "Find it with `zkd shell ls -R /zookeeper/quota` and `zkd shell listquota`. Raise the "
             "quota with `zkd shell setquota`, or reduce the application's usage."
