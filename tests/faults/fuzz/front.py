@@ -26,7 +26,7 @@ from zkd.config import load
 from zkd.config.derived import storage_settings
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.acceptor import ClientProtocol
+from zkd.server.frontend.ports.acceptor import ClientProtocol
 from zkd.server.frontend.process import FrontEndProcess
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer

@@ -16,7 +16,7 @@ from tests.faults.nemesis.substitutions import Substitution
 
 SETTINGS = {"flush.interval": "10ms"}
 SUBSTITUTIONS = (
-    Substitution("zkd/server/frontend/reading/replica.py", "Cache(self.cache_bytes)", "Cache(0)"),
+    Substitution("zkd/server/frontend/replica/replica.py", "Cache(self.cache_bytes)", "Cache(0)"),
     Substitution("zkd/tree/nodes.py", "self._cache_bytes = cache_bytes", "self._cache_bytes = 0"),
 )
 EVICT_EVERY_S = 0.05

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.errors import assert_facts, matches, raises
 from zkd.config import Config, ConfigError, Finding, Level, examine, load
 from zkd.config.derived import storage_settings
-from zkd.server.frontend.reading.replica import cache_share
+from zkd.server.frontend.replica.replica import cache_share
 
 BASE = "dataDir=/var/lib/zkd\nclientPort=2181\n"
 

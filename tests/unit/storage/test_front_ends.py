@@ -13,8 +13,8 @@ from tests.harness.data_files import new_generation
 from zkd.config import load
 from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.grant import AppliedZxid
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.replica import Replica
 from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.telemetry import logs
 

@@ -15,8 +15,8 @@ from storage_model import Model, feed, open_engine
 
 from tests.harness import disks
 from zkd.plugins.trees import open_current, reading_tree
-from zkd.server.frontend.reading.cache import Cache
-from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.server.frontend.replica.cache import Cache
+from zkd.server.frontend.replica.tree_view import TreeView
 from zkd.storage.database import keep_wal
 from zkd.storage.errors import DiskFull, RowDamaged
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME

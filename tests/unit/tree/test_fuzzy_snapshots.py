@@ -21,8 +21,8 @@ from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import buffer, int_, long, string
 from zkd.base.jute.protocol import Op
-from zkd.server.frontend.reading.cache import Cache
-from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.server.frontend.replica.cache import Cache
+from zkd.server.frontend.replica.tree_view import TreeView
 from zkd.storage.apache.conversion import SIGNATURE, read_stream
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings

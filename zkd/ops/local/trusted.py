@@ -1,7 +1,7 @@
 """A session at a front-end of the local server, through the socket in its runtime directory.
 
 Such a session needs no login and may do everything
-(zkd/server/frontend/connections/acceptor.py). It ends with its connection, so it has none of
+(zkd/server/frontend/ports/acceptor.py). It ends with its connection, so it has none of
 the reconnecting of zkd/ops/client.
 """
 

@@ -21,29 +21,29 @@ from zkd.config.derived import serves_tls
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import Child, SupervisorGone, collect_cycles
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.acceptor import ClientAcceptor, ClientProtocol
 from zkd.server.frontend.connections.client import ClientConnection, ClientContext, Clients
-from zkd.server.frontend.connections.handshake import Handshakes
-from zkd.server.frontend.connections.listener import BackgroundTasks, Listener
-from zkd.server.frontend.connections.pipeline import Pipeline
-from zkd.server.frontend.connections.words import Words
+from zkd.server.frontend.connections.unread import Unread
 from zkd.server.frontend.flow.admission import Admission, MemoryGuard
 from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
-from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.flow.waiting_clients import keep_alive
 from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.logins.authenticator import Authenticator, required_schemes
 from zkd.server.frontend.logins.client_logins import ClientLogins
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
+from zkd.server.frontend.ports.acceptor import ClientAcceptor, ClientProtocol
+from zkd.server.frontend.ports.listener import BackgroundTasks, Listener
 from zkd.server.frontend.reading.long_reads import LongReads
 from zkd.server.frontend.reading.reads import Reads
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.console import ConsoleQueries
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.queries import QueryHandler
 from zkd.server.frontend.reporting.reporters import Reporters
-from zkd.server.frontend.writing.commits import APPLY_S, Commits
+from zkd.server.frontend.serving.commits import APPLY_S, Commits
+from zkd.server.frontend.serving.handshake import Handshakes
+from zkd.server.frontend.serving.pipeline import Pipeline
+from zkd.server.frontend.serving.words import Words
 from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.writing.renewals import Renewals
 from zkd.server.frontend.writing.resumption import Resumption
@@ -239,7 +239,7 @@ class FrontEndProcess:
     def _new_tls_port(self) -> Any:
         if not serves_tls(self.config):
             return None
-        from zkd.server.frontend.connections.tls import TlsPort
+        from zkd.server.frontend.ports.tls import TlsPort
 
         port = TlsPort(
             self.config, self.loop, self.log, self.auth, self.tasks, self.grant,

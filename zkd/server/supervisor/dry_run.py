@@ -23,8 +23,8 @@ from zkd.ops.local import data_folders
 from zkd.ops.local.units import STATE
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
-from zkd.server.frontend.connections import tls
 from zkd.server.frontend.logins.authenticator import required_schemes
+from zkd.server.frontend.ports import tls
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
 from zkd.server.supervisor import client_ports

@@ -16,8 +16,8 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness.connection_states import IS_COMPILED
-from zkd.server.frontend.connections import pipeline
-from zkd.server.frontend.writing import commits, from_peer
+from zkd.server.frontend.serving import commits, pipeline
+from zkd.server.frontend.writing import from_peer
 from zkd.telemetry import logs
 
 collect_ignore_glob = ["test_*_rules.py" if IS_COMPILED else "test_as_python.py"]

@@ -15,8 +15,8 @@ from zkd.plugins import loader
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Provenance
 from zkd.server.frontend.reading import reads
-from zkd.server.frontend.reporting import audit
-from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.writing import audit
+from zkd.server.frontend.writing.audit import Audit
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness import wire
 from zkd.server.frontend.connections.replies import data_reply
-from zkd.server.frontend.reading.cache import (
+from zkd.server.frontend.replica.cache import (
     ABSENT,
     ABSENT_COST,
     EXISTS,
@@ -22,7 +22,7 @@ from zkd.server.frontend.reading.cache import (
     may_be_prepared,
     path_record,
 )
-from zkd.server.frontend.reading.packed import PATH_MAX, REPLY_MAX, PackedReplies
+from zkd.server.frontend.replica.packed import PATH_MAX, REPLY_MAX, PackedReplies
 from zkd.tree import stat as stats
 
 

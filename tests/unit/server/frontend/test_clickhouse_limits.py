@@ -8,8 +8,9 @@ from tests.harness import wire
 from tests.integration.clickhouse import keeper
 from tests.integration.clickhouse.keeper import BAD_ARGUMENTS, FLAGS, QUOTA, SYSTEM_ERROR
 from zkd.base.bus import messages
-from zkd.server.frontend.connections import pipeline, states
+from zkd.server.frontend.connections import states
 from zkd.server.frontend.reading import streams
+from zkd.server.frontend.serving import pipeline
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,7 @@ from zkd.base.bus.txns import EFFECTS
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import NO_OP
-from zkd.server.frontend.writing import commits
+from zkd.server.frontend.serving import commits
 from zkd.tree.clickhouse.requests import extended
 
 pytestmark = pytest.mark.usefixtures("clock")

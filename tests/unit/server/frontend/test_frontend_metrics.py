@@ -12,8 +12,8 @@ from one_process import LAUNCH, InOneProcess
 from tests.harness import wire
 from zkd.base.bus.queries import Reset, Statistics
 from zkd.config import load
-from zkd.server.frontend.reporting.counters import BATCHES_A_TICK, CommitMetrics, Counters
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.counters import BATCHES_A_TICK, CommitMetrics, Counters
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.request_metrics import LEFT_MAX, parts_of, path_of
 from zkd.telemetry import logs
 from zkd.telemetry.metrics.registry import Metrics

@@ -13,8 +13,8 @@ from one_process import Client, InOneProcess
 from tests.harness import wire
 from zkd.base.bus.queries import Statistics
 from zkd.plugins.api import Identity
-from zkd.server.frontend.connections import pipeline
 from zkd.server.frontend.reporting.request_metrics import user_of
+from zkd.server.frontend.serving import pipeline
 from zkd.telemetry.status.top import TopLists, top_lists
 
 TICKS = 8

@@ -9,8 +9,9 @@ from one_process import LAUNCH, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus import messages as bus
-from zkd.server.frontend.connections import states, words
-from zkd.server.frontend.connections.words import Receiver, WordAnswers
+from zkd.server.frontend.connections import states
+from zkd.server.frontend.serving import words
+from zkd.server.frontend.serving.words import Receiver, WordAnswers
 
 Begin = Callable[..., InOneProcess]
 

@@ -15,8 +15,8 @@ from tests.harness import wire
 from zkd.server.frontend.connections import socket_buffers
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.socket_buffers import SO_BUF_LOCK, SOCK_RCVBUF_LOCK, ShortReads
+from zkd.server.frontend.connections.turns import STALLED_S, WaitingLine
 from zkd.server.frontend.flow.intake import CALM_S
-from zkd.server.frontend.flow.turns import STALLED_S, WaitingLine
 
 Begin = Callable[..., InOneProcess]
 SMALL = {"memory.budget": "256MB", "frontends": "32", "cache.bytes": "256MB"}

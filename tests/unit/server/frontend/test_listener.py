@@ -16,8 +16,8 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.listener import STOP_LIMIT_S
-from zkd.server.frontend.connections.tls import ClientNames, TlsPort, TlsTransport
+from zkd.server.frontend.ports.listener import STOP_LIMIT_S
+from zkd.server.frontend.ports.tls import ClientNames, TlsPort, TlsTransport
 
 Begin = Callable[..., InOneProcess]
 

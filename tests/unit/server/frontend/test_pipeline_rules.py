@@ -12,9 +12,10 @@ from tests.integration.clickhouse import keeper
 from zkd.base.bus import messages as bus
 from zkd.base.jute.names import OP_NAMES
 from zkd.base.jute.protocol import Err, Op
-from zkd.server.frontend.connections import pipeline, states
+from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.frames import Backlog
 from zkd.server.frontend.reading import reads
+from zkd.server.frontend.serving import pipeline
 
 pytestmark = pytest.mark.usefixtures("clock")
 

@@ -13,7 +13,7 @@ from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.reading import reads
 from zkd.server.frontend.reading.clickhouse import CHILD_BYTES
-from zkd.server.frontend.reading.tree_view import NAME_BYTES
+from zkd.server.frontend.replica.tree_view import NAME_BYTES
 from zkd.tree.errors import Undecided
 
 pytestmark = pytest.mark.usefixtures("clock")

@@ -12,9 +12,9 @@ from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.reading import replica as module
-from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA
-from zkd.server.frontend.reading.replica import Replica, cache_share
+from zkd.server.frontend.replica import replica as module
+from zkd.server.frontend.replica.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA
+from zkd.server.frontend.replica.replica import Replica, cache_share
 from zkd.storage.errors import RowDamaged
 from zkd.storage.txnlog.log import LogReader
 from zkd.tree.errors import Undecided

@@ -16,8 +16,9 @@ from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, XID, ZXID
 from zkd.base.jute.protocol import Err, Op, Perm
-from zkd.server.frontend.connections import pipeline, states
+from zkd.server.frontend.connections import states
 from zkd.server.frontend.reading import reads
+from zkd.server.frontend.serving import pipeline
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat, owner

@@ -16,9 +16,9 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.base.bus.messages import TouchMessage
-from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
-from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED
 from zkd.server.frontend.flow.limits import PLAIN_BYTES, TLS_BYTES
+from zkd.server.frontend.ports.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
+from zkd.server.frontend.ports.tls_queue import STEPS_JUDGED
 
 pytestmark = pytest.mark.system
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.server.frontend.connections import tls_queue
-from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED, CrowdEvidence, HandshakeQueue
+from zkd.server.frontend.ports import tls_queue
+from zkd.server.frontend.ports.tls_queue import STEPS_JUDGED, CrowdEvidence, HandshakeQueue
 
 
 def add(queue: HandshakeQueue, clients: str, now: float = 0.0, *, begun: bool = False) -> None:

@@ -14,7 +14,7 @@ from zkd.base.jute.protocol import Op
 from zkd.config import load
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.flow.throttle import Throttle
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import SEND_AT
 from zkd.telemetry import logs
 

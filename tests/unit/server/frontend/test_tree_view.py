@@ -12,8 +12,8 @@ import pytest
 
 from tests.harness import wire
 from zkd.base.jute.protocol import Op
-from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, path_record
-from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.server.frontend.replica.cache import EXISTS, GET_DATA, REPLY_COST, Cache, path_record
+from zkd.server.frontend.replica.tree_view import TreeView
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
 

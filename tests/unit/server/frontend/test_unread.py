@@ -9,8 +9,8 @@ from one_process import Client, InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connections import replies
-from zkd.server.frontend.flow.turns import STALLED_S, StallClock
-from zkd.server.frontend.flow.unread import LINGER_S, MODEST_BYTES
+from zkd.server.frontend.connections.turns import STALLED_S, StallClock
+from zkd.server.frontend.connections.unread import LINGER_S, MODEST_BYTES
 
 MB = 1 << 20
 BOUND = 16 * MB

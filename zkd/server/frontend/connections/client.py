@@ -23,10 +23,10 @@ from zkd.server.frontend.connections.states import (
     Forwarded,
     PendingRequest,
 )
-from zkd.server.frontend.flow.unread import Unread
+from zkd.server.frontend.connections.unread import Unread
+from zkd.server.frontend.counters import Charges, Counters
 from zkd.server.frontend.grant import AppliedZxid, Grant
-from zkd.server.frontend.reporting.counters import Charges, Counters
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.telemetry.logs import Log
 from zkd.tree.clickhouse.codes import known_code
 

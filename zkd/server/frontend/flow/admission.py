@@ -23,7 +23,7 @@ from zkd.server.frontend.flow.limits import (
     SessionKind,
 )
 from zkd.server.frontend.flow.rate_limits import RateLimits
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.descriptors import Reserve
 

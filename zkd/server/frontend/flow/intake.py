@@ -18,7 +18,7 @@ from typing import Final
 from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.states import OWN_BYTES
-from zkd.server.frontend.flow.turns import STALLED_S, StallClock, WaitingLine
+from zkd.server.frontend.connections.turns import STALLED_S, StallClock, WaitingLine
 
 CALM_S: Final = 1.0
 """The time for which little must be held before the room is no longer scarce."""

@@ -18,7 +18,7 @@ from zkd.config import Config
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.flow.limits import RequestThrottle, ThrottleVerdict
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 
 STALL_MS: Final = 1000
 """The interval between checks of the throttle's queue if request_throttle_stall_time is 0."""

@@ -6,8 +6,8 @@ from typing import Final
 
 from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.unread import Unread
 from zkd.server.frontend.flow.intake import Intake
-from zkd.server.frontend.flow.unread import Unread
 
 SILENCE_SHARE: Final = 1 / 6
 """The fraction of the session timeout after which the server renews a waiting client's session,

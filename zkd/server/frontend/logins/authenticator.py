@@ -32,8 +32,8 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.frames import PING_BYTES, without_pings
 from zkd.server.frontend.logins.client_logins import ClientLogins
-from zkd.server.frontend.reporting.audit import Audit
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.writing.audit import Audit
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.telemetry.logs import Log
 from zkd.tree.acl import UNDECIDED, undecided_schemes

@@ -27,7 +27,7 @@ from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.logins import login_book
 from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, Retry
 from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
 

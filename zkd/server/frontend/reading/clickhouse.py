@@ -14,10 +14,10 @@ from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.jute.records import Stat
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.replies import data_reply
-from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, path_record
-from zkd.server.frontend.reading.frozen_tree import FrozenTree
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.server.frontend.replica.cache import EXISTS, GET_DATA, path_record
+from zkd.server.frontend.replica.frozen_tree import FrozenTree
+from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.replica.tree_view import TreeView
 from zkd.tree import ephemeral
 from zkd.tree.clickhouse.codes import PROBES
 from zkd.tree.clickhouse.requests import extended

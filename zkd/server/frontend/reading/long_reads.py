@@ -20,9 +20,9 @@ from typing import Any
 from zkd.base.defects import DEFECTS
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
-from zkd.server.frontend.flow.unread import Unread
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reading.tree_view import TreeOnDisk
+from zkd.server.frontend.connections.unread import Unread
+from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.replica.tree_view import TreeOnDisk
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal

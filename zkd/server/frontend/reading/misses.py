@@ -16,9 +16,9 @@ from zkd.base.jute.codec import int_at
 from zkd.base.jute.names import LISTINGS
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.frames import NO_LIMIT, frame_end
-from zkd.server.frontend.reading.cache import may_be_prepared
 from zkd.server.frontend.reading.reads import lookups
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.cache import may_be_prepared
+from zkd.server.frontend.replica.replica import Replica
 from zkd.storage.treefile.descent import Descent
 from zkd.storage.treefile.prefetch import FETCHES_MAX
 

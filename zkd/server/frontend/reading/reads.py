@@ -22,21 +22,21 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.replies import data_reply, string, strings
+from zkd.server.frontend.counters import Tally
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.flow.watch_limits import WatchLimits
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
-from zkd.server.frontend.reading.cache import Node
 from zkd.server.frontend.reading.clickhouse import ALL, CHILD_BYTES, ClickHouseOffer, list_kind
-from zkd.server.frontend.reading.frozen_tree import FrozenTree
 from zkd.server.frontend.reading.long_reads import LongRead, LongReads
-from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reading.streams import Streams
-from zkd.server.frontend.reading.tree_view import NAME_BYTES, is_leaf
-from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.replica.cache import Node
+from zkd.server.frontend.replica.frozen_tree import FrozenTree
+from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.replica.tree_view import NAME_BYTES, is_leaf
 from zkd.server.frontend.reporting.costs import Costs
-from zkd.server.frontend.reporting.counters import Tally
 from zkd.server.frontend.reporting.reporters import Reporters
+from zkd.server.frontend.writing.audit import Audit
 from zkd.telemetry.audit.events import READS
 from zkd.telemetry.logs import Log
 from zkd.tree import acl as acls

@@ -15,10 +15,10 @@ from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import replies
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.states import OWN_BYTES
-from zkd.server.frontend.flow.turns import STALLED_S
-from zkd.server.frontend.reading.frozen_tree import FrozenTree
+from zkd.server.frontend.connections.turns import STALLED_S
 from zkd.server.frontend.reading.long_reads import LongRead, LongReads
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.frozen_tree import FrozenTree
+from zkd.server.frontend.replica.replica import Replica
 from zkd.tree.errors import ClientRefusal
 
 STEP_S: Final = 0.002

@@ -16,7 +16,7 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.slow_requests import SlowRequestLog
 from zkd.server.frontend.writing.write_queue import WriteQueue

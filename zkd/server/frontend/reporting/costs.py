@@ -21,7 +21,7 @@ from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.states import REQUEST_BYTES, Forwarded
-from zkd.server.frontend.reporting.counters import Charges
+from zkd.server.frontend.counters import Charges
 from zkd.server.frontend.reporting.request_metrics import PATH_MAX, path_of
 from zkd.telemetry.metrics.cost import SAMPLES_A_TICK, UNIT, WeightedSampler
 from zkd.telemetry.metrics.registry import Metrics

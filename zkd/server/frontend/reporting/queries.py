@@ -32,7 +32,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.console import ConsoleQueries
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.writing.from_peer import FromPeer

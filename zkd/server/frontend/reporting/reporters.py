@@ -13,15 +13,15 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.loader import PluginSet
 from zkd.server.child import Child
 from zkd.server.frontend.connections.client import ClientConnection, Clients
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.audit import Audit, open_audit
+from zkd.server.frontend.counters import CommitMetrics, Counters
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.callers import CallerReports
 from zkd.server.frontend.reporting.costs import Costs
-from zkd.server.frontend.reporting.counters import CommitMetrics, Counters
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.request_metrics import RequestMetrics
 from zkd.server.frontend.reporting.slow_requests import Gather, SlowRequestLog
 from zkd.server.frontend.reporting.traces import Traces
+from zkd.server.frontend.writing.audit import Audit, open_audit
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.malformed import MalformedRequests

@@ -30,9 +30,9 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.frames import picked_frames
 from zkd.server.frontend.connections.states import HELD
-from zkd.server.frontend.reading.cache import may_be_prepared
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.counters import Counters, Tally
+from zkd.server.frontend.counters import Counters, Tally
+from zkd.server.frontend.replica.cache import may_be_prepared
+from zkd.server.frontend.replica.replica import Replica
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.shares import Pace, Shares, path_pick

@@ -20,7 +20,7 @@ from zkd.config import Config
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection
-from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.counters import Counters
 from zkd.server.frontend.reporting.request_metrics import (
     NAMES,
     PATH_MAX,

@@ -19,7 +19,7 @@ from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import ZXID
 from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.telemetry.logs import Log

@@ -16,8 +16,8 @@ from zkd.base.bus.messages import ConfirmedMessage, ConfirmMessage, TouchMessage
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
 from zkd.zab.sessions.leases import NEVER, Leases

@@ -30,8 +30,8 @@ from zkd.server.frontend.connections.socket_buffers import (
     tcp_info,
 )
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.writing.from_peer import NO_LIMIT
 from zkd.server.frontend.writing.renewals import Renewals
 from zkd.server.frontend.writing.to_peer import ToPeer

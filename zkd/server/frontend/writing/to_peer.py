@@ -13,7 +13,7 @@ from zkd.base.pieces import PIECE_BYTES
 from zkd.config import Config
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.flow.throttle import Throttle, is_request
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 
 monotonic: Final = time.monotonic
 SEND_AT: Final = 32

@@ -28,9 +28,9 @@ from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.states import Forwarded
 from zkd.server.frontend.flow.limits import LargeRequestBudget
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.audit import Audit
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.writing.audit import Audit
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.audit.events import OPERATIONS
 from zkd.tree.default_acls import DefaultAcls

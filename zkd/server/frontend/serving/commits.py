@@ -20,15 +20,15 @@ from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import replies
 from zkd.server.frontend.connections.client import NO_OP, ClientConnection, Clients
-from zkd.server.frontend.connections.handshake import Handshakes
-from zkd.server.frontend.connections.pipeline import Pipeline
 from zkd.server.frontend.connections.states import Deferred, Forwarded
+from zkd.server.frontend.counters import CommitMetrics, Counters
 from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.other_frontends import OtherFrontEnds
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.costs import Costs
-from zkd.server.frontend.reporting.counters import CommitMetrics, Counters
 from zkd.server.frontend.reporting.reporters import Reporters
+from zkd.server.frontend.serving.handshake import Handshakes
+from zkd.server.frontend.serving.pipeline import Pipeline
 from zkd.server.frontend.writing.from_peer import FromPeer
 from zkd.server.frontend.writing.renewals import Renewals
 from zkd.server.frontend.writing.resumption import Resumption

@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Any, Final
 
 from zkd.base.jute.protocol import Op
-from zkd.server.frontend.reading.packed import PackedReplies
+from zkd.server.frontend.replica.packed import PackedReplies
 
 NODE_COST: Final = 346
 """The bytes that a cached znode takes beside its path, data and ACL, measured on CPython 3.11."""

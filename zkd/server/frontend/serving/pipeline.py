@@ -34,16 +34,16 @@ from zkd.server.frontend.connections.frames import (
     pieces_of,
 )
 from zkd.server.frontend.connections.states import Deferred, Forwarded, Running
+from zkd.server.frontend.connections.unread import Unread
 from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
-from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.other_frontends import OtherFrontEnds
-from zkd.server.frontend.reading.cache import may_be_prepared
 from zkd.server.frontend.reading.misses import Misses
 from zkd.server.frontend.reading.reads import ESTIMATE_MAX, Reads
-from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.replica.cache import may_be_prepared
+from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.reporting.request_metrics import path_of

@@ -21,7 +21,7 @@ from librt.strings import BytesWriter
 
 from zkd.base.jute.codec import int_at
 from zkd.server.frontend.connections.replies import NULL, data_reply
-from zkd.server.frontend.reading.cache import (
+from zkd.server.frontend.replica.cache import (
     ABSENT,
     ALL_REPLIES,
     GET_DATA,
@@ -31,7 +31,7 @@ from zkd.server.frontend.reading.cache import (
     path_record,
     payload,
 )
-from zkd.server.frontend.reading.packed import REPLY_MAX
+from zkd.server.frontend.replica.packed import REPLY_MAX
 from zkd.storage.errors import RowDamaged
 from zkd.storage.treefile.writer import configuration_stat
 from zkd.tree import effects as fx

@@ -13,9 +13,9 @@ from typing import Any, Final
 from zkd.base.bus.places import is_there, trusted_place
 from zkd.config.derived import listen_backlog
 from zkd.server.child import Child
-from zkd.server.frontend.connections.acceptor import ClientAcceptor
 from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.connections.socket_buffers import limit_unsent
+from zkd.server.frontend.ports.acceptor import ClientAcceptor
 from zkd.server.frontend.writing.to_peer import ToPeer
 
 CHECK_EVERY_S: Final = 1.0

@@ -17,11 +17,11 @@ from zkd.base.bus.messages import IDENTITIES
 from zkd.config import Config
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection, ClientContext, Clients
-from zkd.server.frontend.connections.handshake import Handshakes
-from zkd.server.frontend.connections.pipeline import Pipeline
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.logins.authenticator import Authenticator
+from zkd.server.frontend.serving.handshake import Handshakes
+from zkd.server.frontend.serving.pipeline import Pipeline
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.tree.prepare import TRUSTED
 

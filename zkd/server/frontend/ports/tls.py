@@ -33,16 +33,16 @@ from zkd.config import Config
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.plugins.auth import AuthRegistry
-from zkd.server.frontend.connections.acceptor import ClientAcceptor
 from zkd.server.frontend.connections.client import ClientConnection, format_address
-from zkd.server.frontend.connections.listener import BackgroundTasks
 from zkd.server.frontend.connections.socket_buffers import limit_reads
-from zkd.server.frontend.connections.tls_queue import CrowdEvidence, HandshakeQueue
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.flow.limits import PLAIN_BYTES
 from zkd.server.frontend.flow.rate_limits import bucket_key
 from zkd.server.frontend.grant import Grant
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.ports.acceptor import ClientAcceptor
+from zkd.server.frontend.ports.listener import BackgroundTasks
+from zkd.server.frontend.ports.tls_queue import CrowdEvidence, HandshakeQueue
 from zkd.telemetry.logs import Log
 
 STEPS_AHEAD: Final = 8

@@ -19,13 +19,13 @@ from zkd.base.jute.protocol import Op
 from zkd.config import Config
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
-from zkd.server.frontend.connections.pipeline import Pipeline
 from zkd.server.frontend.connections.socket_buffers import has_closed
-from zkd.server.frontend.connections.words import WORDS, Words
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.grant import AppliedZxid, Grant
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.serving.pipeline import Pipeline
+from zkd.server.frontend.serving.words import WORDS, Words
 from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.writing.renewals import Renewals
 from zkd.server.frontend.writing.resumption import Resumption

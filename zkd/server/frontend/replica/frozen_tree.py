@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from zkd.server.frontend.reading.cache import Node
-from zkd.server.frontend.reading.tree_view import UNKNOWN, TreeView
+from zkd.server.frontend.replica.cache import Node
+from zkd.server.frontend.replica.tree_view import UNKNOWN, TreeView
 
 
 class FrozenTree:

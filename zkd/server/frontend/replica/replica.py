@@ -18,9 +18,9 @@ from zkd.server.frontend.connections import replies
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.states import CLOSED
 from zkd.server.frontend.grant import AppliedZxid
-from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
-from zkd.server.frontend.reading.tree_view import TreeView
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
+from zkd.server.frontend.replica.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
+from zkd.server.frontend.replica.tree_view import TreeView
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.prefetch import Prefetcher

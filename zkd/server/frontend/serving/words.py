@@ -16,7 +16,7 @@ from zkd.config import Config
 from zkd.config.tls.names import common_names
 from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, is_whitelisted, lacks_role
 from zkd.server.frontend.connections.client import ClientConnection
-from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.queries import QueryHandler
 from zkd.server.frontend.reporting.request_metrics import RequestMetrics
 from zkd.telemetry.logs import Log

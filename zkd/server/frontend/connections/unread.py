@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from zkd.base.jute.codec import last_frame
 from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.states import OWN_BYTES
-from zkd.server.frontend.flow.turns import STALLED_S, StallClock, WaitingLine
+from zkd.server.frontend.connections.turns import STALLED_S, StallClock, WaitingLine
 
 LINGER_S: Final = 30.0
 """The maximum time that a closed connection keeps its replies without progress."""

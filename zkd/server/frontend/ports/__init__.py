@@ -1,0 +1,1 @@
+"""The client ports: listening, TLS, and the admission of each new connection."""
