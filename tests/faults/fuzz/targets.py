@@ -241,7 +241,7 @@ def voter(data: bytes) -> None:
 
 
 def _notified(server: Hand, sid: int, message: bytes) -> None:
-    """As `ElectionChannel` does it (zkd/server/peer/member/network.py)."""
+    """As `ElectionChannel` does it (zkd/server/peer/member/network/network.py)."""
     notification = election.WireNotification.read(message)
     if notification is None:
         return

@@ -14,7 +14,7 @@ from zkd.config import Config, Level, load
 from zkd.config.derived import fixed_at_start, own_addresses, reachable
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import Membership, parse_membership
-from zkd.server.peer.member.configurations import Configurations
+from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.telemetry import logs
 from zkd.zab.electing.lists import Served, lists_in, text_with
 from zkd.zab.quorum import verifier_of

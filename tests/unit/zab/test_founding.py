@@ -9,7 +9,7 @@ import pytest
 from tests.faults.zab.disk import Disk
 from tests.faults.zab.group import SETTINGS, Group
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.server.peer.member.hindrances import election_blocker, founding_wait
+from zkd.server.peer.member.health.blockers import election_blocker, founding_wait
 from zkd.zab import identities
 from zkd.zab import outputs as o
 from zkd.zab.electing.election import OBSERVER_POLLS

@@ -9,7 +9,7 @@ import pytest
 
 from tests.faults.zab.group import SETTINGS, Group
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.server.peer.member.progress_file import ProgressFile
+from zkd.server.peer.member.persistence.progress_file import ProgressFile
 from zkd.zab.outputs import SaveProgress
 from zkd.zab.progress import DiskMarks, merged, owner_of
 

@@ -10,7 +10,7 @@ from tests.faults.zab.disk import UNNAMED, Disk
 from tests.faults.zab.group import Group
 from tests.faults.zab.guarantees import FOREIGN
 from zkd.base.ensemble_identity import EnsembleIdentity, Extent
-from zkd.server.peer.member.hindrances import election_blocker
+from zkd.server.peer.member.health.blockers import election_blocker
 from zkd.zab import identities
 
 SEEDS = range(8)

@@ -15,8 +15,8 @@ from zkd.base.jute import txn
 from zkd.base.jute.neighbors import RELAYED_VERSION, Stage, Status
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, LearnerInfo, request, revalidate, revalidated
-from zkd.server.peer.member import lag
-from zkd.server.peer.member.status import Followers
+from zkd.server.peer.member.reporting import lag
+from zkd.server.peer.member.reporting.status import Followers
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.settings import ZabSettings

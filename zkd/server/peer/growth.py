@@ -1,6 +1,7 @@
 """Limits the growth of the tree to the room on the volumes, and reports a full tree.
 
-The rules are in zkd/tree/room.py. In an ensemble, member/rooms.py adds the learners' reports.
+The rules are in zkd/tree/room.py. In an ensemble, member/coordination/headroom.py adds the
+learners' reports.
 """
 
 from __future__ import annotations

@@ -5,6 +5,6 @@
     writes.py     the leader turns each of Keeper's writes into ordinary parts of a multi
 
 The log holds only ordinary transactions. The reads are in zkd/server/frontend/reading, and
-zkd/server/peer/member/clickhouse.py decides whether an ensemble offers the operations. The bytes
-are in docs/development/client-protocol.md.
+zkd/server/peer/member/coordination/clickhouse.py decides whether an ensemble offers the operations.
+The bytes are in docs/development/client-protocol.md.
 """

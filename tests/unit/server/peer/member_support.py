@@ -18,15 +18,15 @@ from tests.faults.zab.hand import Hand, bare, leader_info, new_leader
 from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.disk import Disk
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.leader import LeaderRole
-from zkd.server.peer.member.learner import LearnerRole
 from zkd.server.peer.member.lifecycle import Roles
 from zkd.server.peer.member.metrics import MemberMetrics
-from zkd.server.peer.member.read_only import ReadOnlyRole
-from zkd.server.peer.member.service import ClientService
-from zkd.server.peer.member.sessions import MemberSessions
+from zkd.server.peer.member.persistence.disk import Disk
+from zkd.server.peer.member.roles.leader import LeaderRole
+from zkd.server.peer.member.roles.learner import LearnerRole
+from zkd.server.peer.member.roles.read_only import ReadOnlyRole
 from zkd.server.peer.parts import Parts
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o

@@ -9,7 +9,7 @@ import pytest
 
 from zkd import config
 from zkd.config.servers import Membership, parse_membership
-from zkd.server.peer.member.configurations import Configurations
+from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.telemetry import logs
 
 TEXT = "server.1=a:2888:3888\nserver.2=b:2888:3888\nserver.3=c:2888:3888\nversion={:x}"

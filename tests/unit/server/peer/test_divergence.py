@@ -15,7 +15,7 @@ from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import BODY, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.divergence import OPEN_NAME, Divergence
+from zkd.server.peer.member.health.divergence import OPEN_NAME, Divergence
 from zkd.tree.state import Applied
 from zkd.zab.inputs import Disconnected
 

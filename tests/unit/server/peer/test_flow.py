@@ -21,10 +21,10 @@ from zkd.base.jute.quorum import Kind, PacketDecoder
 from zkd.base.jute.txn import HEADER
 from zkd.server.peer.backlog import MARKS_MAX, STEP_BYTES, TxnBacklog
 from zkd.server.peer.frontends import STILL_S
-from zkd.server.peer.member import transfers
-from zkd.server.peer.member.configurations import Configurations
-from zkd.server.peer.member.flow import FlowControl
-from zkd.server.peer.member.network import Network
+from zkd.server.peer.member.network import transfers
+from zkd.server.peer.member.network.flow import FlowControl
+from zkd.server.peer.member.network.network import Network
+from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.server.peer.wire.link import Link
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import MAX_ZXID, LogWriter

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.errors import assert_reasons
 from zkd.base.attempts import Attempts
-from zkd.server.peer.member.joining import RECENT_S, why_not_joined
+from zkd.server.peer.member.reporting.joining import RECENT_S, why_not_joined
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner, LearnerPhase
 

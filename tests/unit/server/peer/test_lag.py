@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 
 from tests.faults.zab.hand import Hand
-from zkd.server.peer.member.connector import FIRST_S, RetryDelay
-from zkd.server.peer.member.lag import Behind, LagMonitor, behind
+from zkd.server.peer.member.network.connector import FIRST_S, RetryDelay
+from zkd.server.peer.member.reporting.lag import Behind, LagMonitor, behind
 from zkd.zab.leading.learner_handler import LearnerHandler, PendingPing, TimedProposal
 
 

@@ -8,8 +8,8 @@ from typing import Any
 from member_support import Carriers, Loop
 
 from tests.faults.zab.hand import Hand
+from zkd.server.peer.member.coordination.leader_move import STARTING, LeaderMove, Preference
 from zkd.server.peer.member.driver import Driver, nothing, now_ms
-from zkd.server.peer.member.leader_move import STARTING, LeaderMove, Preference
 from zkd.telemetry import logs
 from zkd.zab import outputs as o
 

@@ -9,7 +9,7 @@ from unittest import mock
 from tests.harness.servers import free_port
 from zkd import config
 from zkd.config.servers import parse_membership
-from zkd.server.peer.member import ports
+from zkd.server.peer.member.network import ports
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.sockets import Tasks
 

@@ -16,7 +16,7 @@ from peer_support import FRONT_END, LAUNCH, Child, configured
 from tests.harness.errors import assert_facts
 from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
-from zkd.server.peer.member.leader_move import STARTING
+from zkd.server.peer.member.coordination.leader_move import STARTING
 from zkd.server.peer.member.process import MemberProcess
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID

@@ -19,8 +19,8 @@ from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.pacing import FULL_BATCH, GATHER_MAX_S
-from zkd.server.peer.member.replayed import ReplayedTxns
+from zkd.server.peer.member.clients.pacing import FULL_BATCH, GATHER_MAX_S
+from zkd.server.peer.member.clients.replayed import ReplayedTxns
 from zkd.server.peer.primary import SUBMIT_BYTES
 from zkd.server.peer.sessions import LearnerOwner
 from zkd.telemetry import logs

@@ -10,7 +10,7 @@ import pytest
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.server.peer.member import settings
-from zkd.server.peer.member.connector import Masters
+from zkd.server.peer.member.network.connector import Masters
 from zkd.server.peer.wire.sockets import PLAIN
 from zkd.telemetry import logs
 from zkd.zab.leading.synchronize import DiffLimits

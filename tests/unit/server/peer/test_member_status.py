@@ -8,7 +8,7 @@ from tests.faults.zab.group import membership
 from tests.faults.zab.hand import Hand, ack_epoch, bare, leader_info, new_leader
 from tests.faults.zab.rows import rows, z
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member import status
+from zkd.server.peer.member.reporting import status
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab.settings import ZabSettings
 

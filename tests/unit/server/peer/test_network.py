@@ -17,12 +17,12 @@ from tests.faults.zab.group import membership
 from tests.faults.zab.hand import Hand
 from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder, encode
 from zkd.config import Config, load
-from zkd.server.peer.member import transfers
-from zkd.server.peer.member.configurations import Configurations
-from zkd.server.peer.member.lag import LearnerMonitor
-from zkd.server.peer.member.links import PacketLog
 from zkd.server.peer.member.metrics import SAMPLES_MAX, Latencies
-from zkd.server.peer.member.network import Network
+from zkd.server.peer.member.network import transfers
+from zkd.server.peer.member.network.links import PacketLog
+from zkd.server.peer.member.network.network import Network
+from zkd.server.peer.member.persistence.configurations import Configurations
+from zkd.server.peer.member.reporting.lag import LearnerMonitor
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.telemetry.metrics.registry import Metrics

@@ -6,7 +6,7 @@ from itertools import accumulate
 
 import pytest
 
-from zkd.server.peer.member.pacing import (
+from zkd.server.peer.member.clients.pacing import (
     CROWD,
     FAR,
     FULL_BATCH,

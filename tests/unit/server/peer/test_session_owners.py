@@ -13,7 +13,7 @@ from tests.harness.errors import raises
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Err
 from zkd.server.peer.frontends import EVICT_LIMIT_S
-from zkd.server.peer.member.sessions import MemberSessions
+from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.session_passwords import KEY_BYTES_MIN, session_key
 from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink, SessionTable
 

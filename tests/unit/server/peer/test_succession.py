@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from zkd.server.peer.member.succession import Succession
+from zkd.server.peer.member.coordination.succession import Succession
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab.electing.votes import Vote
 from zkd.zab.leading.leader import Leader

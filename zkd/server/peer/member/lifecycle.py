@@ -16,17 +16,19 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.attempts import Attempts
-from zkd.server.peer.member import extent, read_only, settings
-from zkd.server.peer.member.claims import Confirmations
-from zkd.server.peer.member.disk import Disk, LogHistory
-from zkd.server.peer.member.divergence import Divergence
-from zkd.server.peer.member.hindrances import DiskStall, EpochConflict, IdentityKeeper
-from zkd.server.peer.member.leader import LeaderRole
-from zkd.server.peer.member.learner import LearnerRole
-from zkd.server.peer.member.local_clients import LocalClients
-from zkd.server.peer.member.progress_file import ProgressFile
-from zkd.server.peer.member.read_only import ReadOnlyRole
-from zkd.server.peer.member.succession import Succession
+from zkd.server.peer.member import settings
+from zkd.server.peer.member.clients.local_clients import LocalClients
+from zkd.server.peer.member.coordination.succession import Succession
+from zkd.server.peer.member.health import extent
+from zkd.server.peer.member.health.blockers import DiskStall, EpochConflict, IdentityKeeper
+from zkd.server.peer.member.health.divergence import Divergence
+from zkd.server.peer.member.persistence.disk import Disk, LogHistory
+from zkd.server.peer.member.persistence.progress_file import ProgressFile
+from zkd.server.peer.member.roles import read_only
+from zkd.server.peer.member.roles.leader import LeaderRole
+from zkd.server.peer.member.roles.learner import LearnerRole
+from zkd.server.peer.member.roles.read_only import ReadOnlyRole
+from zkd.server.peer.member.roles.resumption import Confirmations
 from zkd.server.peer.storage_link import RETRY_S
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.repair.agreement import MEND_INCOMPLETE
@@ -40,13 +42,13 @@ from zkd.zab.peer import QuorumPeer
 if TYPE_CHECKING:
     from zkd.base.bus.messages import FailedMessage, OpenedMessage
     from zkd.config import Config
-    from zkd.server.peer.member.configurations import Configurations
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
+    from zkd.server.peer.member.coordination.leader_move import LeaderMove
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.leader_move import LeaderMove
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.network import Network
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.server.peer.member.network.network import Network
+    from zkd.server.peer.member.persistence.configurations import Configurations
     from zkd.server.peer.parts import Parts
 
 ORACLE_EVERY_S: Final = 0.5

@@ -1,7 +1,7 @@
 """Connections on which members ask each other questions (docs/development/quorum-protocol.md 21).
 
 They use the TLS and SASL of the election port. `Asking` is the side that asks, `Askers` the side
-that answers. member/questions.py connects both to the bus.
+that answers. member/network/questions.py connects both to the bus.
 """
 
 from __future__ import annotations

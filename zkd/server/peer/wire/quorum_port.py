@@ -1,11 +1,10 @@
 """The quorum port: the leader's listener and the learner's connection attempts.
 
-A `LearnerListener` is started and closed with a role (member/ports.py). A learner connects with
-`connect`, in several attempts, because the leader may not listen yet. A learner's new connection
-replaces its old connection, which the core ends, unless two servers have the same ID
-(duplicates.py).
-Source: `quorum/Leader.java` (`LearnerCnxAcceptor`), `quorum/Learner.java` (`connectToLeader`) of
-Apache ZooKeeper; docs/development/quorum-protocol.md 2 and 16.
+A `LearnerListener` is started and closed with a role (member/network/ports.py). A learner connects
+with `connect`, in several attempts, because the leader may not listen yet. A learner's new
+connection replaces its old connection, which the core ends, unless two servers have the same ID
+(duplicates.py). Source: `quorum/Leader.java` (`LearnerCnxAcceptor`), `quorum/Learner.java`
+(`connectToLeader`) of Apache ZooKeeper; docs/development/quorum-protocol.md 2 and 16.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration
-from zkd.server.peer.member.extent import describe
+from zkd.server.peer.member.health.extent import describe
 from zkd.storage import identity
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader

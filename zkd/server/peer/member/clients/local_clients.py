@@ -18,7 +18,7 @@ from zkd.zab.sessions.local_sessions import UpgradeDecision
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.telemetry.logs import Log
 
 UPGRADE: Final = -40

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base.bus import messages
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
-from zkd.server.peer.member import local_clients
+from zkd.server.peer.member.clients import local_clients
 from zkd.server.peer.role import PeerRole
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.tree import effects as fx
@@ -29,11 +29,11 @@ from zkd.zab.sessions.resumption import has_moved
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.server.peer.frontends import FrontEndLinks
+    from zkd.server.peer.member.clients.local_clients import LocalClients
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.local_clients import LocalClients
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import Applied
 

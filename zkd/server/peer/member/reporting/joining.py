@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.attempts import REPEATED
 from zkd.base.errors import Reason
 from zkd.base.units import duration, size
-from zkd.server.peer.member.hindrances import founding_wait
+from zkd.server.peer.member.health.blockers import founding_wait
 from zkd.telemetry.status.reasons import NO_LEADER, SYNCHRONIZING
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner, LearnerPhase
 
 if TYPE_CHECKING:
     from zkd.server.peer.member.lifecycle import Lifecycle
-    from zkd.server.peer.member.network import Network
+    from zkd.server.peer.member.network.network import Network
     from zkd.zab.peer import QuorumPeer
 
 RECENT_S: Final = 10.0

@@ -13,15 +13,15 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from zkd.base.bus import messages
-from zkd.server.peer.member.learner import LearnerRole
+from zkd.server.peer.member.roles.learner import LearnerRole
 from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink
 from zkd.zab.inputs import ReportSessions
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEndLinks
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
     from zkd.zab.outputs import Confirmed
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import ServerLine
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.links import QuorumLinks
+    from zkd.server.peer.member.network.links import QuorumLinks
     from zkd.server.peer.wire.link import Link
     from zkd.server.peer.wire.remote import Remote
     from zkd.server.peer.wire.sockets import Address, Tasks

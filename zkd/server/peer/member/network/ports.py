@@ -20,7 +20,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.server.peer.member import settings
-from zkd.server.peer.member.links import QuorumLinks
+from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.wire.quorum_port import (
     HandshakeFailed,
     LearnerListener,

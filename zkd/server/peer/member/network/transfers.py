@@ -40,8 +40,8 @@ from zkd.zab import outputs as o
 
 if TYPE_CHECKING:
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.links import QuorumLinks
     from zkd.server.peer.member.metrics import MemberMetrics
+    from zkd.server.peer.member.network.links import QuorumLinks
     from zkd.server.peer.wire.link import Link
     from zkd.server.peer.wire.link_writer import LinkWriter
     from zkd.server.peer.wire.remote import Remote

@@ -15,7 +15,7 @@ from zkd.zab.quorum import voters_of
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network import ElectionChannel
+    from zkd.server.peer.member.network.network import ElectionChannel
     from zkd.telemetry.logs import Log
 
 NEW_VOTER_S: Final = 3.0

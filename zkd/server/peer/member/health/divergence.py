@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.links import QuorumLinks
+    from zkd.server.peer.member.network.links import QuorumLinks
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log

@@ -16,7 +16,7 @@ from zkd.tree.stat import data_length
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.server.peer.member.replayed import ReplayedTxns
+    from zkd.server.peer.member.clients.replayed import ReplayedTxns
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import TreeState
 

@@ -18,9 +18,9 @@ from zkd.server.peer.sessions import FrontEndLink
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.local_clients import LocalClients
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.server.peer.member.clients.local_clients import LocalClients
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.server.peer.validator import Validator
 
 AFTER_S: Final = 2.0

@@ -18,9 +18,9 @@ from zkd.zab.outputs import SendPackets
 
 if TYPE_CHECKING:
     from zkd.server.peer.growth import GrowthLimit
+    from zkd.server.peer.member.coordination.leader_move import LeaderMove
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.leader_move import LeaderMove
-    from zkd.server.peer.member.links import QuorumLinks
+    from zkd.server.peer.member.network.links import QuorumLinks
     from zkd.tree.room import IsQuorum
     from zkd.zab.leading.learners import Learners
     from zkd.zab.learning.following import Following

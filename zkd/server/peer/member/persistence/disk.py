@@ -21,7 +21,7 @@ from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
 from zkd.config.derived import in_progress_bytes, unflushed_bytes
 from zkd.ops.local.replaying import can_replay_again
-from zkd.server.peer.member.loading import TreeLoading
+from zkd.server.peer.member.persistence.loading import TreeLoading
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME, tree_path
@@ -37,9 +37,9 @@ if TYPE_CHECKING:
     import asyncio
 
     from zkd.config import Config
+    from zkd.server.peer.member.clients.service import ClientService
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import Applied

@@ -15,14 +15,14 @@ from zkd.base.errors import NO_REASON, Reason
 from zkd.base.jute.quorum import Kind
 from zkd.config.derived import staleness_s
 from zkd.server.child import Child
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.hindrances import election_blocker, slow_disk
-from zkd.server.peer.member.joining import is_long_election, why_not_joined
-from zkd.server.peer.member.lag import Behind, LearnerMonitor
-from zkd.server.peer.member.leader_move import LeaderMove
+from zkd.server.peer.member.health.blockers import election_blocker, slow_disk
 from zkd.server.peer.member.metrics import MemberMetrics
-from zkd.server.peer.member.service import ClientService
-from zkd.server.peer.member.sessions import MemberSessions
+from zkd.server.peer.member.reporting.joining import is_long_election, why_not_joined
+from zkd.server.peer.member.reporting.lag import Behind, LearnerMonitor
 from zkd.server.peer.parts import Parts
 from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
 from zkd.zab.electing.votes import ServerState
@@ -32,7 +32,7 @@ from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.server.peer.member.lifecycle import Lifecycle
-    from zkd.server.peer.member.network import Network
+    from zkd.server.peer.member.network.network import Network
     from zkd.server.peer.wire.link import Link
     from zkd.telemetry.metrics.registry import Metrics
     from zkd.zab.leading.learner_handler import LearnerHandler

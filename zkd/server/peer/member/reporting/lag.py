@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.config import Config
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.links import QuorumLinks
 from zkd.server.peer.member.metrics import Latencies
+from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs

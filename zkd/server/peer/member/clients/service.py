@@ -19,8 +19,8 @@ from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
 from zkd.base.pieces import Encoded
 from zkd.config.derived import election_wait_s, in_progress_bytes, staleness_s
 from zkd.config.servers import OBSERVER
-from zkd.server.peer.member.pacing import Pacing
-from zkd.server.peer.member.replayed import ReplayedTxns
+from zkd.server.peer.member.clients.pacing import Pacing
+from zkd.server.peer.member.clients.replayed import ReplayedTxns
 from zkd.server.peer.role import NOBODY, PeerRole
 from zkd.server.peer.sessions import FrontEndLink
 from zkd.server.peer.storage_link import HeldTxns

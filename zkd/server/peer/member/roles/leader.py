@@ -17,7 +17,7 @@ from zkd.base.bus import messages
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
-from zkd.server.peer.member import local_clients
+from zkd.server.peer.member.clients import local_clients
 from zkd.server.peer.primary import SUBMIT_BYTES, Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.tree import lookups
@@ -31,10 +31,10 @@ from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
     from zkd.server.peer.frontends import FrontEndLinks
+    from zkd.server.peer.member.clients.local_clients import LocalClients
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.local_clients import LocalClients
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log

@@ -31,10 +31,10 @@ from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.config import Config
+    from zkd.server.peer.member.clients.service import ClientService
+    from zkd.server.peer.member.clients.sessions import MemberSessions
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.service import ClientService
-    from zkd.server.peer.member.sessions import MemberSessions
     from zkd.telemetry.logs import Log
 
 CLOSE_WITHIN_S: Final = 0.5

@@ -1,0 +1,1 @@
+"""What all roles share: the sessions, and the service to the front-ends."""

@@ -1,0 +1,1 @@
+"""Detecting and explaining what keeps a member from serving, or from serving the right data."""

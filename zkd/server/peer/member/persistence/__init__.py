@@ -1,0 +1,1 @@
+"""What a member stores and loads: its log and tree, and its own files in dataDir."""
