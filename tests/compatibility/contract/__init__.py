@@ -1,1 +1,1 @@
-"""What programs may rely on: the record of each release, in `releases`, must stay true."""
+"""What programs may rely on: the names that the manual of the last release shows."""

@@ -1,21 +1,17 @@
-"""Record what each release showed to other programs, in `releases/VERSION.json`.
+"""Record the names that the manual of the last release shows, in `last_release.json`.
 
     python -m tests.compatibility.contract.record
 
-The commit of a release is checked out in a temporary directory and imported from there as plain
-Python. A record that exists is never replaced: a record does not follow a change.
+Its commit is checked out in a temporary directory and imported from there as plain Python.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
-
-from tests.compatibility.contract.surface import text
 
 RELEASES = {
     "0.1.0": "4caec1a",
@@ -33,10 +29,7 @@ RELEASES = {
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[3]
-
-
-def record_file(version: str) -> Path:
-    return Path(__file__).with_name("releases") / f"{version}.json"
+RECORD = Path(__file__).with_name("last_release.json")
 
 
 def record(commit: str) -> str:
@@ -56,7 +49,4 @@ def record(commit: str) -> str:
 
 
 if __name__ == "__main__":
-    for version, commit in RELEASES.items():
-        file = record_file(version)
-        if not file.exists():
-            file.write_text(text(json.loads(record(commit))))
+    RECORD.write_text(record([*RELEASES.values()][-1]))

@@ -1,7 +1,7 @@
 """What of zkd other programs can see, as plain data: names, options, fields, signatures.
 
-Run as a file, it prints the surface of the zkd that PYTHONPATH names; `record.py` does that with an
-old commit. So nothing here may need more of zkd than that commit has.
+Run as a file, it prints what the manual shows of the zkd that PYTHONPATH names; `record.py` does
+that with the commit of a release.
 
 Every group is a dict from a name to what belongs to it; test_contract.py says which changes a group
 allows. Fields of the admin commands in an ensemble are in `tests/harness/apache_admin.json`.
@@ -27,9 +27,21 @@ from typing import Any
 
 import click
 
+import zkd
 from tests.harness.commands import zkd_process
+from zkd.cli import shell_commands
+from zkd.cli.commands import zkd as root_command
+from zkd.cli.serve import USAGE
+from zkd.config.keys import TABLE as KEYS
+from zkd.plugins import hookspecs
+from zkd.server.admin.web.commands import COMMANDS
+from zkd.telemetry.metrics.table import TABLE as METRICS
+from zkd.testing import ensemble, plugin, server
+from zkd.testing.ports import stable_ports
 
 Surface = dict[str, Any]
+
+SOURCES = Path(zkd.__path__[0]).parent
 
 LOGGED = {"debug", "info", "warning", "error", "critical", "refuse"}
 """Methods whose first argument is the name of a log event."""
@@ -60,11 +72,7 @@ LABELS = re.compile(r'(\w+)="')
 
 def commands() -> Surface:
     """Each subcommand and shell command: its options ("=": takes a value), number of arguments."""
-    from zkd.cli import shell_commands
-    from zkd.cli.commands import zkd
-    from zkd.cli.serve import USAGE
-
-    found = dict(_commands(zkd, "zkd"))
+    found = dict(_commands(root_command, "zkd"))
     found["zkd serve"]["options"] = sorted(
         name + ("=" if value else "")
         for name, value in re.findall(r"^  (--\w+)( [A-Z])?", USAGE, re.MULTILINE)
@@ -99,10 +107,8 @@ def _commands(command: click.Command, name: str) -> Iterator[tuple[str, Surface]
 
 def keys() -> Surface:
     """Each configuration key with its other spellings; `ignored` are those that do nothing."""
-    from zkd.config.keys import TABLE
-
     found: Surface = {"applied": {}, "ignored": {}}
-    for key in TABLE:
+    for key in KEYS:
         found["applied" if key.attribute else "ignored"][key.name] = list(key.aliases)
     return found
 
@@ -204,10 +210,7 @@ def _picked(pick: Callable[[ast.AST], object]) -> set[str]:
 
 def _nodes() -> Iterator[ast.AST]:
     """All nodes of the sources. Each call parses again, because the trees take much memory."""
-    import zkd
-
-    package = Path(zkd.__path__[0])
-    paths = [*package.rglob("*.py"), *package.parent.glob("plugins/**/*.py")]
+    paths = [*SOURCES.glob("zkd/**/*.py"), *SOURCES.glob("plugins/**/*.py")]
     return (node for path in paths for node in ast.walk(ast.parse(path.read_text())))
 
 
@@ -216,13 +219,8 @@ def _nodes() -> Iterator[ast.AST]:
 
 def metrics() -> Surface:
     """All metrics, also those that appear only once something has happened, by kind and label."""
-    try:
-        from zkd.telemetry.metrics.table import TABLE
-    except ImportError:  # commits before the metrics had a package of their own
-        from zkd.server.metrics_table import TABLE
-
     found: dict[str, list[str]] = {}
-    for spec in TABLE:
+    for spec in METRICS:
         if not spec.hidden:
             found.setdefault(f"{spec.kind.value} {spec.label}".strip(), []).append(spec.name)
     return found
@@ -236,8 +234,6 @@ SUPPORT = [f"zkd.plugins.{name}" for name in ("support", "formats", "sasl")]
 
 def hooks() -> Surface:
     """The hooks of plugins, with their parameters."""
-    from zkd.plugins import hookspecs
-
     return {
         name: list(inspect.signature(value).parameters)
         for name, value in vars(hookspecs).items()
@@ -250,7 +246,7 @@ def python() -> Surface:
     found: Surface = {}
     for module, names in (
         ("zkd.plugins.api", None),
-        *((name, importlib.import_module(name).__all__) for name in filter(exists, SUPPORT)),
+        *((name, importlib.import_module(name).__all__) for name in SUPPORT),
         ("zkd.plugins.setting", ("Setting", "SettingError")),
         ("zkd.testing", ("server", "ensemble")),
         ("zkd.testing.auth_contract", ("AuthCase", "AuthProviderContract")),
@@ -266,12 +262,10 @@ def python() -> Surface:
     return found
 
 
+@cache
 def _manual() -> str:
     """The pages for users. The pages for developers name modules that are not promised."""
-    import zkd
-
-    root = Path(zkd.__path__[0]).parent
-    pages = [root / "README.md", *root.glob("docs/**/*.md")]
+    pages = [SOURCES / "README.md", *SOURCES.glob("docs/**/*.md")]
     return "\n".join(page.read_text() for page in pages if page.parent.name != "development")
 
 
@@ -295,8 +289,6 @@ def exists(name: str) -> bool:
 
 def fixtures() -> list[str]:
     """The fixtures that pytest gets from zkd."""
-    from zkd.testing import plugin
-
     return sorted(name for name in vars(plugin) if name.startswith("zookeeper"))
 
 
@@ -347,8 +339,6 @@ def parameters(function: Callable[..., object]) -> list[str]:
 
 def running() -> Surface:
     """What a server alone and the members of an ensemble answer to operators' programs."""
-    from zkd.testing import ensemble, server
-    from zkd.testing.ports import stable_ports
 
     def settings() -> dict[str, object]:
         admin, metrics = stable_ports(2)
@@ -450,11 +440,6 @@ def _stable(names: Iterable[str]) -> set[str]:
 def _admin(port: int, mntr: list[str]) -> Surface:
     """The fields in the answer of each GET command and its aliases; `MNTR` stands for all that the
     word mntr says, without `zk_`."""
-    try:
-        from zkd.server.admin.web.commands import COMMANDS
-    except ImportError:  # 0.1.0
-        from zkd.admin.web.commands import COMMANDS
-
     found = {}
     for command in COMMANDS:
         if command.post or command.special or command.parameters:
@@ -469,7 +454,7 @@ def _admin(port: int, mntr: list[str]) -> Surface:
 
 
 def _api(port: int) -> Surface:
-    """The fields in the answers of the console's API, as far as this release has it."""
+    """The fields in the answers of the console's API."""
     answers = {path: _json(_got(port, f"/api/v1/{path}")) for path in API}
     return {
         path: sorted(set(_fields(answer)))
@@ -479,7 +464,7 @@ def _api(port: int) -> Surface:
 
 
 def _printed(server: Any) -> Surface:
-    """The fields that commands print with --json, as far as this release has them."""
+    """The fields that commands print with --json."""
     found = {}
     for line in JSON_COMMANDS:
         words = line.format(hosts=server.hosts, data=server.data_dir).split()
@@ -549,6 +534,7 @@ def _got(port: int, path: str) -> str:
 def still() -> Surface:
     """All that needs no server."""
     return {
+        "version": zkd.__version__,
         "commands": commands(),
         "keys": keys(),
         "metrics": metrics(),
@@ -559,6 +545,46 @@ def still() -> Surface:
         "documented": documented(),
         "fixtures": fixtures(),
         "variables": variables(),
+    }
+
+
+def shown(surface: Surface) -> Surface:
+    """The part of a surface whose names the manual shows, on any page and with any meaning.
+
+    The manual shows some groups as a whole: by a rule for their names, or by pointing to Apache
+    ZooKeeper's commands or to `zkd.plugins.api`.
+    """
+    words = {
+        word.rstrip(".")
+        for form in (r"\w+", r"[\w.-]+", r"\w[\w.-]*")
+        for word in re.findall(form, _manual())
+    }
+
+    def is_shown(name: str) -> bool:
+        return {word.rstrip(".") for word in re.findall(r"[\w.-]+", name)} <= words
+
+    def lists(group: Surface) -> Surface:
+        return {name: list(filter(is_shown, names)) for name, names in group.items()}
+
+    def entries(group: Surface) -> Surface:
+        return {name: value for name, value in group.items() if is_shown(name)}
+
+    python = {
+        name: one
+        for name, one in surface["python"].items()
+        if name.startswith("zkd.plugins.api.") or is_shown(name.rpartition(".")[2])
+    }
+    routes = {name: one for name, one in surface["routes"].items() if is_shown(name.split()[1])}
+    return surface | {
+        "commands": {
+            name: one | {"options": list(filter(is_shown, one["options"]))}
+            for name, one in entries(surface["commands"]).items()
+        },
+        "keys": {kind: lists(entries(group)) for kind, group in surface["keys"].items()},
+        "python": python,
+        "routes": lists(routes),
+        **{name: list(filter(is_shown, surface[name])) for name in ("events", "codes")},
+        **{name: lists(surface[name]) for name in ("api", "attributes", "metrics", "printed")},
     }
 
 
@@ -575,4 +601,4 @@ def text(surface: Surface) -> str:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(text(still() | running()))
+    sys.stdout.write(text(shown(still() | running())))

@@ -1,8 +1,7 @@
-"""A program written against a release keeps working: all that it could use is still there.
+"""A program that follows the last release's manual keeps working, or the changelog has its step.
 
-`releases` has what each release showed (record.py). More may be there today; what is missing or has
-changed its form breaks somebody's program. What was wrong then and is right now stands in `MENDED`
-with its reason.
+`last_release.json` has the names that the manual showed (record.py). One of them may be missing
+today only if a newer section of CHANGELOG.md lists it in a table `| Removed | Use instead |`.
 """
 
 from __future__ import annotations
@@ -15,28 +14,27 @@ from typing import Any
 import pytest
 
 from tests.compatibility.contract import surface
-from tests.compatibility.contract.record import RELEASES, ROOT, record_file
+from tests.compatibility.contract.record import RECORD, RELEASES, ROOT
 from tests.compatibility.contract.surface import Surface
 from tests.project.generate import CODES, DOCS
 from zkd.base import installation
 from zkd.telemetry.status.problems import EVENT_LIMITS, RATE_LIMITS
 
-MENDED: dict[str, str] = {
-    "reply.large": "a multiRead with a large result gets an error, and its client stays",
-    "XDG_RUNTIME_DIR": "logind removes that directory at logout, with the sockets of the server",
-}
-"""Names that are gone or changed on purpose, with the reason."""
+PROMISED: Surface = json.loads(RECORD.read_text())
+CHANGELOG = (ROOT / "CHANGELOG.md").read_text()
 
 
-@cache
-def recorded(version: str) -> Surface:
-    found: Surface = json.loads(record_file(version).read_text())
-    return found
+def removals(changelog: str) -> list[set[str]]:
+    """The removed names of each row that is newer than the record and has a replacement."""
+    unreleased = changelog.partition(f"\n## {PROMISED['version']} ")[0]
+    tables = re.findall(r"^\| Removed \| Use instead \|\n((?:\|.*\n)+)", unreleased, re.MULTILINE)
+    cells = re.findall(r"^\| (.+?) \| \S.* \|$", "".join(tables), re.MULTILINE)
+    return [set(" ".join(re.findall(r"`(.+?)`", cell)).split()) for cell in cells]
 
 
-@pytest.fixture(params=RELEASES)
-def promised(request: pytest.FixtureRequest) -> Surface:
-    return recorded(request.param)
+def is_announced(name: str, changelog: str = CHANGELOG) -> bool:
+    """Whether one row has all the words of `name`, such as a command and its option."""
+    return any(set(name.split()) <= row for row in removals(changelog))
 
 
 @cache
@@ -62,35 +60,45 @@ def missing(old: object, new: object, path: str = "") -> list[str]:
 
 
 def broken(old: object, new: object) -> list[str]:
-    return [one for one in missing(old, new) if one.rpartition(": ")[2] not in MENDED]
+    """What is missing without an announcement. A row names a JSON field without its parents."""
+    return [
+        path
+        for path in missing(old, new)
+        if not is_announced(re.sub(r"^[^/ ]+(/[^/ ]+)*/", "", path.rpartition(": ")[2]))
+    ]
 
 
-def test_commands_and_their_options(promised: Surface) -> None:
-    now = surface.commands()
-    old = promised["commands"]
-    assert (
-        broken({k: v["options"] for k, v in old.items()}, {k: v["options"] for k, v in now.items()})
-        == []
-    )
-    for name, command in old.items():
-        (least, most), (least_now, most_now) = command["arguments"], now[name]["arguments"]
+def test_only_a_new_row_with_a_replacement_announces_a_removal() -> None:
+    table = "| Removed | Use instead |\n|---|---|\n| `zkd a --x`, `--y` | `--z` |\n| `b` |  |\n"
+    released = f"\n## {PROMISED['version']} (date)\n"
+    assert is_announced("zkd a --y", table + released)
+    assert not is_announced("zkd a --y", released + table)
+    for name in ("zkd c --y", "--z", "b"):
+        assert not is_announced(name, table + released)
+
+
+def test_commands_and_their_options() -> None:
+    now, old = surface.commands(), PROMISED["commands"]
+    gone = missing(*({name: one["options"] for name, one in group.items()} for group in (old, now)))
+    assert [path for path in gone if not is_announced(re.sub("[:=]", "", path))] == []
+    for name in old.keys() & now.keys():
+        (least, most), (least_now, most_now) = old[name]["arguments"], now[name]["arguments"]
         assert least_now <= least, name
         assert most_now == -1 or 0 <= most <= most_now, name
 
 
-def test_configuration_keys_and_their_other_spellings(promised: Surface) -> None:
-    now, old = surface.keys(), promised["keys"]
+def test_configuration_keys_and_their_other_spellings() -> None:
+    now, old = surface.keys(), PROMISED["keys"]
     assert broken(old["applied"], now["applied"]) == []
     assert broken(old["ignored"], now["ignored"] | now["applied"]) == []
 
 
-def test_log_events(promised: Surface) -> None:
-    assert broken(promised["events"], sorted(surface.texts())) == []
+def test_log_events() -> None:
+    assert broken(PROMISED["events"], sorted(surface.texts())) == []
 
 
-def test_codes_of_errors(promised: Surface) -> None:
-    """The records up to 1.1.0 have no codes."""
-    assert broken(promised.get("codes", []), sorted(surface.possible_codes())) == []
+def test_codes_of_errors() -> None:
+    assert broken(PROMISED["codes"], sorted(surface.possible_codes())) == []
 
 
 @pytest.mark.system
@@ -110,39 +118,40 @@ def test_the_manual_explains_every_code() -> None:
     assert of_commands - used == set()
 
 
-def test_metrics(promised: Surface) -> None:
-    assert broken(promised["metrics"], surface.metrics()) == []
+def test_metrics() -> None:
+    assert broken(PROMISED["metrics"], surface.metrics()) == []
 
 
-def test_hooks_have_the_same_parameters(promised: Surface) -> None:
-    assert promised["hooks"].items() <= surface.hooks().items()
+def test_hooks_have_the_same_parameters() -> None:
+    assert PROMISED["hooks"].items() <= surface.hooks().items()
 
 
-def test_every_earlier_version_has_a_record() -> None:
+def test_the_record_is_of_the_last_release() -> None:
     """The first section of the changelog is the version that is being written."""
-    headings = re.findall(r"^## (\d\S*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert len(headings) > 1
-    assert set(headings[1:]) - set(RELEASES) == set(), "see Releases in CONTRIBUTING.md"
-    assert [version for version in RELEASES if not record_file(version).exists()] == []
+    newest = re.findall(r"^## (\S+)", CHANGELOG, re.MULTILINE)[:2]
+    assert PROMISED["version"] == [*RELEASES][-1], "see Releases in CONTRIBUTING.md"
+    assert PROMISED["version"] in newest, "see Releases in CONTRIBUTING.md"
 
 
-def test_imports_of_the_manual(promised: Surface) -> None:
-    assert promised["documented"]
-    assert [name for name in promised["documented"] if not surface.exists(name)] == []
+def test_imports_of_the_manual() -> None:
+    names = PROMISED["documented"]
+    assert names
+    assert broken(names, list(filter(surface.exists, names))) == []
 
 
-def test_fixtures_of_pytest(promised: Surface) -> None:
-    assert broken(promised["fixtures"], surface.fixtures()) == []
+def test_fixtures_of_pytest() -> None:
+    assert broken(PROMISED["fixtures"], surface.fixtures()) == []
 
 
-def test_environment_variables(promised: Surface) -> None:
-    assert broken(promised["variables"], sorted(surface.constants())) == []
+def test_environment_variables() -> None:
+    assert broken(PROMISED["variables"], sorted(surface.constants())) == []
 
 
-def test_python_names(promised: Surface) -> None:
+def test_python_names() -> None:
     now = surface.python()
-    for name, old in promised["python"].items():
-        check_python_name(name, old, now[name])
+    for name, old in PROMISED["python"].items():
+        if not is_announced(name):
+            check_python_name(name, old, now[name])
 
 
 def check_python_name(name: str, old: Any, now: Any) -> None:
@@ -153,6 +162,8 @@ def check_python_name(name: str, old: Any, now: Any) -> None:
     assert set(now["abstract"]) <= set(old["abstract"]), name
     assert old["made"] is None or accepts(now["made"], old["made"]), name
     for member, parameters in old["members"].items():
+        if is_announced(f"{name}.{member}"):
+            continue
         if old["abstract"]:
             assert now["members"][member] == parameters, (name, member)
         else:
@@ -188,7 +199,7 @@ def test_which_signatures_accept_the_old_calls() -> None:
 
 @pytest.mark.parametrize("word", surface.WORDS)
 @pytest.mark.system
-def test_lines_of_four_letter_words(promised: Surface, word: str) -> None:
+def test_lines_of_four_letter_words(word: str) -> None:
     """Each role has the lines that it had."""
 
     def by_role(groups: Surface) -> Surface:
@@ -198,18 +209,18 @@ def test_lines_of_four_letter_words(promised: Surface, word: str) -> None:
             for role in roles
         }
 
-    assert broken(by_role(promised["words"][word]), by_role(running()["words"][word])) == []
+    assert broken(by_role(PROMISED["words"][word]), by_role(running()["words"][word])) == []
 
 
 @pytest.mark.parametrize("group", ["attributes", "fields", "prometheus", "routes"])
 @pytest.mark.system
-def test_what_servers_answer(promised: Surface, group: str) -> None:
-    assert broken(promised[group], running()[group]) == []
+def test_what_servers_answer(group: str) -> None:
+    assert broken(PROMISED[group], running()[group]) == []
 
 
 @pytest.mark.parametrize("group", ["api", "printed"])
 @pytest.mark.system
-def test_fields_of_the_api_and_of_commands(promised: Surface, group: str) -> None:
+def test_fields_of_the_api_and_of_commands(group: str) -> None:
     """A list that is empty in this run, such as the list of problems, shows no fields. A compiled
     installation gives no reason for being plain Python."""
     now = running()[group]
@@ -222,6 +233,6 @@ def test_fields_of_the_api_and_of_commands(promised: Surface, group: str) -> Non
 
     old = {
         name: [field for field in fields if can_be_seen(name, field)]
-        for name, fields in promised[group].items()
+        for name, fields in PROMISED[group].items()
     }
     assert broken(old, now) == []
