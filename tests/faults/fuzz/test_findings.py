@@ -64,11 +64,20 @@ def test_the_length_of_a_snappy_block_reserves_no_memory(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("byte", "fact"), [(b"\x80", snappy.LENGTH_BYTES_MAX), (b"\xff", 2**35 - 1)]
+    ("start", "rest", "size"),
+    [(b"\x80\x80\x80\x80\x01", 10, 256 << 20), (b"\x80\x80\x80\x80\x04", 50 << 20, 1 << 30)],
+    ids=["more than its bytes can hold", "more than the limit"],
 )
-def test_the_size_in_a_snappy_block_has_an_end(byte: bytes, fact: int) -> None:
-    with raises(snappy.SnappyError, fact):
-        snappy.decode_block(byte * 3000 + b"\0")
+def test_a_snappy_block_is_refused_by_the_size_that_it_declares(
+    start: bytes, rest: int, size: int
+) -> None:
+    with raises(snappy.SnappyError, f"invalid block size of {size} bytes"):
+        snappy.decode_block(start + bytes(rest))
+
+
+def test_the_densest_snappy_block_is_read() -> None:
+    block = b"\x81\x80\x40" + b"\x00a" + b"\xfe\x01\x00" * (1 << 14)
+    assert snappy.decode_block(block) == b"a" * (1 + (1 << 20))
 
 
 def test_the_limit_of_acls_holds_within_one_list(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import builtins
 from pathlib import Path
 from typing import Any
 
@@ -96,18 +95,3 @@ def test_without_the_last_section_the_name_says_the_zxid(tmp_path: Path) -> None
     with pytest.raises(OperatorError, match="zxid"), opened(path, tmp_path):
         pass
     assert [one.name for one in tmp_path.iterdir()] == ["other"]
-
-
-def test_snappy_without_its_package_says_what_to_install(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    real = builtins.__import__
-
-    def without(name: str, *more: Any) -> Any:
-        if name == "cramjam":
-            raise ImportError(name)
-        return real(name, *more)
-
-    monkeypatch.setattr(builtins, "__import__", without)
-    with pytest.raises(OperatorError, match="cramjam"):
-        form("snappy").write(Source(), tmp_path / "snapshot.5")

@@ -1,24 +1,20 @@
 """The snappy-java stream format of Apache ZooKeeper's compressed snapshots.
 
     82 'SNAPPY' 00, int version, int compatible version, then blocks: int length, raw snappy block
-    raw block: varint of the decoded length, then elements: literals, and copies of earlier bytes
 
-Reading needs no library. Writing needs the optional package cramjam.
 Sources: the format description of google/snappy; `SnappyOutputStream` of xerial/snappy-java.
 """
 
 from __future__ import annotations
 
 import io
-import sys
 from typing import BinaryIO
-
-from zkd.base.errors import OperatorError
 
 MAGIC = b"\x82SNAPPY\0"
 HEADER_BYTES = 16
 BLOCK_MAX = 512 << 20
-LENGTH_BYTES_MAX = 5
+EXPANSION_MAX = 22
+"""The densest element of a block is a copy of 64 bytes, which takes 3 bytes."""
 READ_BYTES = 1 << 20
 BLOCK_BYTES = 32 << 10
 """The number of uncompressed bytes in each block that is written, as in snappy-java."""
@@ -35,66 +31,15 @@ class SnappyCutOff(SnappyError, EOFError):
 
 def decode_block(block: bytes) -> bytes:
     """Decompress one raw snappy block. Raises SnappyError."""
+    from cramjam import DecompressionError, snappy
+
     try:
-        return _decode(block)
-    except IndexError as e:
-        raise SnappyError("a block is truncated") from e
-
-
-def _decoded_length(block: bytes) -> tuple[int, int]:
-    """Return the decoded length with which a block begins, and the offset after it."""
-    length = 0
-    for at in range(LENGTH_BYTES_MAX):
-        length |= (block[at] & 0x7F) << 7 * at
-        if length > BLOCK_MAX:
+        length = snappy.decompress_raw_len(block)  # cramjam allocates this much at once
+        if length > min(BLOCK_MAX, EXPANSION_MAX * len(block)):
             raise SnappyError(f"invalid block size of {length} bytes")
-        if block[at] < 0x80:
-            return length, at + 1
-    raise SnappyError(f"the size of a block has more than {LENGTH_BYTES_MAX} bytes")
-
-
-def _decode(block: bytes) -> bytes:
-    length, at = _decoded_length(block)
-    out = bytearray()
-    end = len(block)
-    while at < end:
-        tag = block[at]
-        at += 1
-        kind = tag & 3
-        if kind == 0:
-            size = (tag >> 2) + 1
-            if size > 60:
-                extra = size - 60
-                size = int.from_bytes(block[at : at + extra], "little") + 1
-                at += extra
-            out += block[at : at + size]
-            at += size
-            continue
-        if kind == 1:
-            size = ((tag >> 2) & 7) + 4
-            offset = (tag >> 5) << 8 | block[at]
-            at += 1
-        else:
-            size = (tag >> 2) + 1
-            width = 2 if kind == 2 else 4
-            offset = int.from_bytes(block[at : at + width], "little")
-            at += width
-        _copy(out, offset, size)
-    if len(out) != length or at != end:
-        raise SnappyError(f"a block of {length} bytes decompressed to {len(out)}")
-    return bytes(out)
-
-
-def _copy(out: bytearray, offset: int, size: int) -> None:
-    """Append to `out` a copy of `size` bytes from `offset` before its end; the two may overlap."""
-    if not 0 < offset <= len(out):
-        raise SnappyError(f"a copy refers {offset} bytes back, but only {len(out)} are available")
-    start = len(out) - offset
-    if offset >= size:
-        out += out[start : start + size]
-        return
-    pattern = bytes(out[start:])
-    out += (pattern * (size // offset + 1))[:size]
+        return bytes(snappy.decompress_raw(block))
+    except DecompressionError as error:
+        raise SnappyError(str(error).removeprefix("snappy: ")) from None
 
 
 class SnappyReader(io.RawIOBase):
@@ -144,19 +89,10 @@ class SnappyReader(io.RawIOBase):
 
 class SnappyWriter(io.RawIOBase):
     """A writable file whose bytes go to `target` as snappy-java compresses them. The last block is
-    written by `close`, which leaves `target` open. Raises OperatorError without cramjam."""
+    written by `close`, which leaves `target` open."""
 
     def __init__(self, target: BinaryIO) -> None:
         super().__init__()
-        try:
-            from cramjam import snappy
-        except ImportError:
-            raise OperatorError(
-                "writing snappy snapshots requires the package cramjam, which is not installed",
-                "snapshot.compression.method",
-                f"{sys.executable} -m pip install cramjam, or choose gz",
-            ) from None
-        self._pack = snappy.compress_raw
         self._target = target
         self._buffer = bytearray()
         version = VERSION.to_bytes(4, "big")
@@ -177,7 +113,9 @@ class SnappyWriter(io.RawIOBase):
         return len(data)
 
     def _put(self, block: bytes) -> None:
-        packed = bytes(self._pack(block))
+        from cramjam import snappy
+
+        packed = bytes(snappy.compress_raw(block))
         self._target.write(len(packed).to_bytes(4, "big") + packed)
 
     def close(self) -> None:
