@@ -93,7 +93,7 @@ test: announce $(FOR_TESTS)  ## for each change: also the tests on real servers;
 	$(BIN)/python -m pytest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
 # The program sets up the rest itself, after it has checked the names and the commit.
-release: $(VENV)/.dev  ## for each release: all suites, or those in NAME='...'; continues where it was interrupted
+release: $(VENV)/.dev  ## for each release: CI and the suites that are due, or those in NAME='...'; one verdict
 	exec $(BIN)/python -m tests.release $(NAME)
 
 suite: $(if $(NAME),$(FOR_TESTS))  ## lists the suites; with NAME=..., runs one and records nothing

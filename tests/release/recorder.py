@@ -5,6 +5,7 @@ With `--collect-only`, the plugin writes the list of the tests instead.
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
 from pathlib import Path
 
@@ -12,15 +13,17 @@ import pytest
 
 from tests.release.record import Record
 from tests.release.verdict import Attempt
+from tests.runner import CannotRun
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--record", type=Path, metavar="DIRECTORY", help="where results are kept")
+    parser.addoption("--commit", help="the commit that the results belong to")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     if not hasattr(config, "workerinput"):
-        config.pluginmanager.register(Recorder(Record(config.option.record)))
+        config.pluginmanager.register(Recorder(Record(config.option.record, config.option.commit)))
 
 
 class Recorder:
@@ -40,8 +43,14 @@ class Recorder:
         phases = self._phases.pop(report.nodeid)
         bad = [phase for phase in phases if not phase.passed]
         outcome = "failed" if any(one.failed for one in bad) else "skipped" if bad else "passed"
-        seconds = round(sum(phase.duration for phase in phases), 2)
-        self._record.append(Attempt(report.nodeid, outcome, seconds), "\n".join(map(_text, bad)))
+        stop = report.stop or time.time()  # the report of a dead worker has no times
+        attempt = Attempt(
+            report.nodeid, self._record.commit, outcome, phases[0].start or stop, stop
+        )
+        try:
+            self._record.append(attempt, "\n".join(map(_text, bad)))
+        except CannotRun as error:
+            pytest.exit(str(error))
 
 
 def _text(report: pytest.TestReport) -> str:

@@ -15,17 +15,18 @@ class State(Enum):
     FLAKY = "flaky"
     FAILED = "failed"
     SKIPPED = "skipped"
-    FAILED_ONCE = "failed once"
     NOT_RUN = "not run"
 
 
 @dataclass(frozen=True)
 class Attempt:
-    """One run of a test. `outcome` is pytest's word: passed, failed or skipped."""
+    """One run of a test. `outcome` is passed, failed or skipped. The times are Unix time."""
 
     test: str
+    commit: str
     outcome: str
-    seconds: float
+    start: float
+    stop: float
 
 
 @dataclass(frozen=True)
@@ -35,43 +36,57 @@ class Results:
     tests: Sequence[str]
     attempts: Sequence[Attempt]
 
+    def latest(self) -> list[Attempt]:
+        """Return the last attempt at each test that has one."""
+        latest = {attempt.test: attempt for attempt in self.attempts}
+        return [latest[test] for test in self.tests if test in latest]
+
     def states(self) -> dict[str, State]:
         states = dict.fromkeys(self.tests, State.NOT_RUN)
-        for attempt in self.attempts:
-            is_repeated = states[attempt.test] in (State.FAILED_ONCE, State.FAILED)
-            if attempt.outcome == "passed":
-                states[attempt.test] = State.FLAKY if is_repeated else State.PASSED
-            elif is_repeated:
-                states[attempt.test] = State.FAILED
-            else:
-                is_skipped = attempt.outcome == "skipped"
-                states[attempt.test] = State.SKIPPED if is_skipped else State.FAILED_ONCE
+        states |= {attempt.test: State(attempt.outcome) for attempt in self.latest()}
+        for test in states.keys() & {one.test for one in self.attempts if one.outcome == "failed"}:
+            states[test] = State.FLAKY if states[test] is State.PASSED else State.FAILED
         return states
 
     def having(self, *wanted: State) -> list[str]:
         return [test for test, state in self.states().items() if state in wanted]
 
+    def due(self, forced_at: str | None = None) -> list[str]:
+        """Return the tests without a pass. With `forced_at`, the pass must be at that commit."""
+        passes = (one for one in self.latest() if one.outcome == "passed")
+        done = {one.test for one in passes if forced_at in (None, one.commit)}
+        return [test for test in self.tests if test not in done]
+
     @property
     def minutes(self) -> float:
-        return sum(attempt.seconds for attempt in self.attempts) / 60
+        """How long the last attempts took by the clock. Tests that overlap count once."""
+        seconds = end = 0.0
+        for attempt in sorted(self.latest(), key=lambda one: one.start):
+            seconds += max(0, attempt.stop - max(attempt.start, end))
+            end = max(end, attempt.stop)
+        return seconds / 60
 
     @property
     def have_passed(self) -> bool:
-        return bool(self.tests) and len(self.having(State.PASSED, State.FLAKY)) == len(self.tests)
+        return bool(self.tests) and not self.due()
 
 
-def report(commit: str, suites: Mapping[str, Results]) -> str:
-    """Return a table of the begun suites, the tests to look at, and the verdict."""
+def report(
+    commit: str, suites: Mapping[str, Results], budgets: Mapping[str, int], since: Mapping[str, str]
+) -> str:
+    """Return a table, the commits since the earlier runs, the tests to look at, and the verdict."""
     rows, lines = [], []
     for name, results in suites.items():
-        if not results.tests:
-            continue
         counts = Counter(results.states().values())
-        rows.append([name, *(str(counts[state]) for state in State), f"{results.minutes:.0f}"])
-        for state in (State.FLAKY, State.SKIPPED, State.FAILED_ONCE, State.FAILED):
+        run_at = " ".join(sorted({attempt.commit for attempt in results.latest()}))
+        numbers = [*(counts[state] for state in State), round(results.minutes), budgets[name]]
+        rows.append([name, run_at, *map(str, numbers)])
+        for state in (State.FLAKY, State.SKIPPED, State.FAILED):
             lines += [f"{state.value}: {test}" for test in results.having(state)]
-    table = markdown(["suite", *(state.value for state in State), "test minutes"], rows)
-    return "\n".join([table, "", *lines, f"{commit}: {_verdict(suites)}", ""])
+    head = ["suite", "run at", *(state.value for state in State), "minutes", "budget"]
+    logs = [f"Commits since {earlier}:\n{log or 'none'}\n" for earlier, log in since.items()]
+    verdict = f"{commit}: {_verdict(suites)}"
+    return "\n".join([markdown(head, rows, 2), "", *logs, *lines, verdict, ""])
 
 
 def _verdict(suites: Mapping[str, Results]) -> str:
