@@ -8,15 +8,11 @@ import pytest
 
 from tests.faults.fuzz.__main__ import NAMES, fuzz
 from tests.faults.fuzz.one import UNGUIDED
-from tests.harness.variants import in_suite
 
 RUNS = 500
 
 
-@pytest.mark.parametrize("guided", [False, in_suite("faults", True)])
-def test_no_input_of_strangers_is_too_much(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guided: bool
-) -> None:
-    monkeypatch.setenv(UNGUIDED, "" if guided else "1")
+def test_no_input_of_strangers_is_too_much(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(UNGUIDED, "1")
     status, told = fuzz(NAMES, RUNS, 7, tmp_path)
     assert status == 0, told

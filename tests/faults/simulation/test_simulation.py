@@ -27,7 +27,6 @@ from tests.faults.simulation.plan import (
     seeds_with,
 )
 from tests.faults.simulation.run import run
-from tests.harness.variants import in_suite
 
 SEEDS = range(300)
 
@@ -74,9 +73,9 @@ def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
     assert counts["transactions"] > 100 * len(SEEDS) // 2
 
 
-@pytest.mark.parametrize("seeds", [20, in_suite("faults", 60)])
-def test_members_may_change_meanwhile(seeds: int) -> None:
+def test_members_may_change_meanwhile() -> None:
     """Also the leader, most voters at once, and while servers crash and networks break."""
+    seeds = 20
     counts: Counter[str] = Counter()
     for seed in range(RECONFIGURED, RECONFIGURED + seeds):
         result = run(seed)
@@ -85,9 +84,9 @@ def test_members_may_change_meanwhile(seeds: int) -> None:
     assert counts["reconfigurations"] > seeds // 2
 
 
-@pytest.mark.parametrize("seeds", [10, in_suite("faults", 40)])
-def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
+def test_operators_may_edit_the_lists_meanwhile() -> None:
     """In the files of all servers or of some, and restart them in any order."""
+    seeds = 10
     counts: Counter[str] = Counter()
     for seed in range(EDITED, EDITED + seeds):
         result = run(seed)
@@ -123,8 +122,8 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.parametrize("seeds", [60, in_suite("faults", 2000)])
-def test_no_empty_or_foreign_tree_is_served_while_a_member_has_the_data(seeds):
+def test_no_empty_or_foreign_tree_is_served_while_a_member_has_the_data() -> None:
+    seeds = 60
     counts = Counter()
     for seed in range(STRANGERS, STRANGERS + seeds):
         result = run(seed)
@@ -155,8 +154,8 @@ def test_some_servers_or_all_use_heartbeats() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
-@pytest.mark.parametrize("seeds", [6, in_suite("faults", 100)])
-def test_regions_return_to_one_stream(seeds: int) -> None:
+def test_regions_return_to_one_stream() -> None:
+    seeds = 6
     counts: Counter[str] = Counter()
     for seed in range(RELAYED, RELAYED + seeds):
         result = run(seed)

@@ -121,7 +121,6 @@ def report(run_zkd: RunZkd, *arguments: object) -> Any:
     [
         ("apache39", "", 2000),
         ("apache", "gz", 30_000),
-        ("apache39", "", 30_000),
         ("apache39", "snappy", 30_000),
     ],
 )

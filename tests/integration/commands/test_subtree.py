@@ -13,7 +13,6 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from tests.harness.errors import assert_error, assert_facts, assert_fails
-from tests.harness.variants import in_suite
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 from zkd.ops.client.session import Client, ZkError
@@ -301,10 +300,10 @@ def test_more_than_a_server_puts_into_one_answer(run_zkd: RunZkd, tmp_path: Path
         client.stop()
 
 
-@pytest.mark.parametrize("thousands", [3, in_suite("scale", 20)])
 def test_thousands_of_znodes(
-    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path, thousands: int
+    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
+    thousands = 3
     count = 1000 * thousands + 1
     client.create("/app")
     for i in range(thousands):

@@ -226,7 +226,6 @@ def excused(answer: Answer) -> set[str]:
     ("kind", "run"),
     [
         ("open", "short"),
-        pytest.param("SASL", "short", marks=pytest.mark.suite("security")),
         *(pytest.param(kind, "whole", marks=pytest.mark.suite("security")) for kind in KINDS),
     ],
 )

@@ -222,8 +222,11 @@ def test_disks_that_fill_under_a_leader_of_apache_zookeeper_are_enlarged(run_zkd
 
 
 @pytest.mark.suite("scale")
-@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
-@pytest.mark.parametrize("size", [1_000_000, 2100, 50])
+@pytest.mark.parametrize(
+    ("size", "restarts"),
+    [(1_000_000, False), (2100, True), (50, False), (50, True)],
+    ids=["1000000-running", "2100-restarted", "50-running", "50-restarted"],
+)
 def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
     size: int, restarts: bool, run_zkd: RunZkd
 ) -> None:

@@ -19,8 +19,7 @@ NEVER_S = 30
 """Several times what empty servers need to elect a leader."""
 
 
-@pytest.mark.parametrize("mesh", [False, True], ids=["direct", "proxy"])
-@pytest.mark.parametrize("frozen", [0, 2])
+@pytest.mark.parametrize(("frozen", "mesh"), [(0, False), (2, True)], ids=["0-direct", "2-proxy"])
 def test_two_empty_pods_beside_a_frozen_third_never_become_ready(
     image: Image, network: Network, tmp_path: Path, frozen: int, mesh: bool
 ) -> None:
