@@ -39,7 +39,7 @@ from zkd.storage.repair.recovery import (
 )
 from zkd.storage.repair.saving import OpenFiles, require_room, rescue
 from zkd.storage.settings import StorageSettings
-from zkd.storage.space.steward import Steward
+from zkd.storage.space.manager import Steward
 from zkd.storage.space.survey import Archive
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree

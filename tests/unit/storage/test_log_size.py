@@ -11,7 +11,7 @@ from storage_model import Model, open_engine, work_until
 
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage.settings import StorageSettings
-from zkd.storage.space import steward
+from zkd.storage.space import manager as steward
 from zkd.storage.txnlog import keeper as logkeeper
 from zkd.storage.txnlog import values
 from zkd.storage.txnlog.log import LogReader

@@ -20,9 +20,9 @@ from zkd.ops.local.processes import ask, refresh_tree_file
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import DirectoryLock, DiskReserve, find_log, is_locked
 from zkd.storage.repair.recovery import explained, open_tree_writer
+from zkd.storage.space.manager import Steward
 from zkd.storage.space.rule import divide
 from zkd.storage.space.shrinking import FreePages
-from zkd.storage.space.steward import Steward
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import LogReader, LogWriter

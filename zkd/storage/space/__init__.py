@@ -3,6 +3,6 @@
 rule.py       the rule that divides a volume; pure
 giving_up.py  decides when the history and the snapshots are deleted for space; pure
 survey.py     measures the volumes for the rule
-steward.py    applies the rule to an open log and tree file
+manager.py    applies the rule to an open log and tree file
 shrinking.py  returns a database's free pages to the file system
 """

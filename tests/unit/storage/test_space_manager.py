@@ -11,11 +11,11 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
-from zkd.storage.space import steward as stewarding
+from zkd.storage.space import manager as stewarding
 from zkd.storage.space import survey as surveying
 from zkd.storage.space.giving_up import CALM_S
+from zkd.storage.space.manager import HURRIED_S, MEASURE_BYTES, MEASURE_S, WAIT_MAX_S, Steward
 from zkd.storage.space.rule import MIB, UNLIMITED, VolumeUsage, divide
-from zkd.storage.space.steward import HURRIED_S, MEASURE_BYTES, MEASURE_S, WAIT_MAX_S, Steward
 from zkd.storage.space.survey import ArchiveSizes, VolumeSurvey
 
 TREE, LOG = "/data/tree-1.db", "/log/log.db"
