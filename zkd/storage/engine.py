@@ -39,7 +39,7 @@ from zkd.storage.repair.recovery import (
 )
 from zkd.storage.repair.saving import OpenFiles, require_room, rescue
 from zkd.storage.settings import StorageSettings
-from zkd.storage.space.manager import Steward
+from zkd.storage.space.manager import SpaceManager
 from zkd.storage.space.survey import Archive
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
@@ -110,7 +110,7 @@ class Engine:
         with explained(self.data_dir, "check the owner and permissions of the directories"):
             self._locks = self._lock()
         self.reserve = DiskReserve(self.log_dir, settings.reserve_bytes)
-        self.space = Steward(self.reserve, archives or {})
+        self.space = SpaceManager(self.reserve, archives or {})
         self.is_behind = False
         """Whether the caller should let `work` free disk space before it appends more."""
         self.appended_bytes = 0

@@ -70,26 +70,26 @@ class Fullness:
 
 
 def spread(footprint: int) -> int:
-    """Return by how much the rooms on equal volumes may differ. A difference grows with the tree,
+    """Return by how much headroom may differ on equal volumes. A difference grows with the tree,
     because a tree file that was received as a snapshot is more compact than an old one."""
     return max(SPREAD_BYTES, footprint // SPREAD_SHARE)
 
 
-def quorum_room(rooms: Mapping[int, int], is_quorum: IsQuorum) -> int:
+def quorum_room(headroom: Mapping[int, int], is_quorum: IsQuorum) -> int:
     """Return the most room that all members of some quorum have; without a quorum, the least."""
     members: set[int] = set()
-    for room, member in sorted([(room, member) for member, room in rooms.items()], reverse=True):
+    for room, member in sorted([(room, member) for member, room in headroom.items()], reverse=True):
         members.add(member)
         if is_quorum(members):
             return room
-    return min(rooms.values())
+    return min(headroom.values())
 
 
 def limiting_member(
-    rooms: Mapping[int, int], leader: int, is_quorum: IsQuorum, footprint: int
+    headroom: Mapping[int, int], leader: int, is_quorum: IsQuorum, footprint: int
 ) -> int:
     """Return the member whose room limits the tree. The leader and a quorum always count. Any other
     member counts unless its room is far below theirs: such a member has a problem of its own, and
     leaves the ensemble when its disk is full."""
-    least = min(rooms[leader], quorum_room(rooms, is_quorum)) - spread(footprint)
-    return min([(room, member) for member, room in rooms.items() if room >= least])[1]
+    least = min(headroom[leader], quorum_room(headroom, is_quorum)) - spread(footprint)
+    return min([(room, member) for member, room in headroom.items() if room >= least])[1]

@@ -519,7 +519,7 @@ def _watch_bytes(path: str) -> int:
 
 
 def most_bytes(watches: int, path_bytes: int) -> int:
-    """Return the most memory that so many watches can take, whose paths total `path_bytes`."""
+    """Return an upper bound on the memory of `watches` watches whose paths total `path_bytes`."""
     return 2 * (watches * (WATCH_BYTES + LASTING_BYTES) + 4 * path_bytes)
 
 

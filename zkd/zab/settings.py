@@ -123,4 +123,4 @@ class StoredState:
     session_key: SessionKey | None = None
     """The ensemble's session key. With None the server behaves like release 1.3.0."""
     new_secret: str = field(default="", repr=False)
-    """A random secret that this server, as a leader, makes the session key if there is none."""
+    """A random secret. It becomes the session key if this server leads an ensemble without one."""

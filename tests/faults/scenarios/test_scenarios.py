@@ -106,7 +106,7 @@ OF_THE_SIMULATION = {
     *("serve without a lease", "confirm without a quorum", "offer no side connection"),
     *("keep a second stream", "confirm at the relay"),
     *("agree with every suspicion", "never suspect the leader"),
-    *("assume that replies arrive", "attach without a sync", "confirm without a claim"),
+    *("assume that replies arrive", "attach without a sync", "confirm without resuming"),
     *("keep watches over a snapshot", "keep writes over a snapshot", "read from an older snapshot"),
     *("reply with sessionmoved", "resend everything", "resend nothing", "resend without a fence"),
     *("resume without a barrier", "resume without a presence check"),

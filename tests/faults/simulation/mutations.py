@@ -410,7 +410,7 @@ def _assume_that_replies_arrive() -> list[Patch]:
     return [(resumption, "fresh_until", lambda heard_ms, timeout_ms: heard_ms + timeout_ms)]
 
 
-def _confirm_without_a_claim() -> list[Patch]:
+def _confirm_without_resuming() -> list[Patch]:
     """A confirmation vouches for signs of life that reached no leader."""
     return [(FrontEnd, "_touch", lambda self, connection: None)]
 
@@ -593,7 +593,7 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _resend_nothing,
         _resume_without_a_presence_check,
         _assume_that_replies_arrive,
-        _confirm_without_a_claim,
+        _confirm_without_resuming,
         _attach_without_a_sync,
         _reply_with_sessionmoved,
         _keep_watches_over_a_snapshot,

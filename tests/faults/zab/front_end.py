@@ -1,6 +1,6 @@
 """A front-end whose connections outlast a role, by the rules of docs/development/elections.md.
 
-    WAITING -> CLAIMING -> BARRIER -> SERVING
+    WAITING -> RESUMING -> BARRIER -> SERVING
 
 It decides by `zkd.zab.sessions.resumption` and `zkd.zab.sessions.leases`, and by session, cxid and
 kind of a transaction alone. It survives the peer. Everything for the peer leaves from `_work`,
@@ -40,7 +40,7 @@ _TYPES = {Kind.CREATE: Op.CREATE_SESSION, Kind.CLOSE: Op.CLOSE_SESSION, Kind.WRI
 
 class Phase(enum.Enum):
     WAITING = enum.auto()
-    CLAIMING = enum.auto()
+    RESUMING = enum.auto()
     BARRIER = enum.auto()
     SERVING = enum.auto()
 
@@ -235,7 +235,7 @@ class FrontEnd:
             self.group.ledger.relayed.update(self.connections)
         self._close_if(lambda one: one.writes_in_flight and not self._is_fenced(one), "no fence")
         if self.connections:
-            self.phase = Phase.CLAIMING
+            self.phase = Phase.RESUMING
             self.wake()
         else:
             self._barrier()
@@ -254,12 +254,12 @@ class FrontEnd:
         self._close_if(self._is_absent, "the client may have left")
         for connection in list(self.connections.values()):
             if not connection.local:
-                self._claim(connection)
+                self._ask_to_resume(connection)
         self._sync_for_barrier()
         self._leases.role_began(self.node.clock_ms)
         self.wake(1)
 
-    def _claim(self, connection: Connection) -> None:
+    def _ask_to_resume(self, connection: Connection) -> None:
         self._touch(connection)
         if resumption.must_revalidate(self._earlier_epoch, self._epoch):
             self._revalidate(connection)
@@ -318,7 +318,7 @@ class FrontEnd:
         if when != self._wakes_ms:
             return
         self._wakes_ms = NEVER
-        if self.connections or self.phase is Phase.CLAIMING:
+        if self.connections or self.phase is Phase.RESUMING:
             if not node.stalled:
                 node.catch_up()
                 self._work(node.clock_ms)
@@ -332,7 +332,7 @@ class FrontEnd:
             self._give_up(lambda _: True, "election.wait is over")
         if over := leases.overdue(now_ms):
             self._give_up(lambda one: one.number in over, "lease")
-        if self.phase is Phase.CLAIMING:
+        if self.phase is Phase.RESUMING:
             self._fence()
         admitted, self._admitted = self._admitted, []
         for connection in list(self.connections.values()):

@@ -31,7 +31,7 @@ class StaleFrontEnd(FrontEnd):
         self._observes = False
         self._fresh_ms = 0
         self._cut_off: set[Connection] = set()
-        self._claimed: set[Connection] = set()
+        self._resuming: set[Connection] = set()
         """Of these, the connections whose sessions are asked for in this role."""
         self._spared: dict[int, int] = {}
         self._withheld: dict[Connection, list[Callable[[], None]]] = {}
@@ -52,7 +52,7 @@ class StaleFrontEnd(FrontEnd):
 
     def role_ends(self) -> None:
         self._leases.role_ended()
-        self._claimed.clear()
+        self._resuming.clear()
         super().role_ends()
 
     def close_all(self, reason: str) -> None:
@@ -66,8 +66,8 @@ class StaleFrontEnd(FrontEnd):
         super()._work(now_ms)
         if self.phase is Phase.SERVING:
             for connection in self.connections.values():
-                if connection in self._cut_off and connection not in self._claimed:
-                    self._claim_again(connection)
+                if connection in self._cut_off and connection not in self._resuming:
+                    self._resume_again(connection)
 
     # ---- connections that are cut off
 
@@ -135,9 +135,9 @@ class StaleFrontEnd(FrontEnd):
 
     # ---- after the cut
 
-    def _claim(self, connection: Connection) -> None:
+    def _ask_to_resume(self, connection: Connection) -> None:
         if connection not in self._cut_off:
-            super()._claim(connection)
+            super()._ask_to_resume(connection)
 
     def _release(self, connection: Connection) -> None:
         if connection in self._cut_off:
@@ -145,8 +145,8 @@ class StaleFrontEnd(FrontEnd):
         else:
             super()._release(connection)
 
-    def _claim_again(self, connection: Connection) -> None:
-        self._claimed.add(connection)
+    def _resume_again(self, connection: Connection) -> None:
+        self._resuming.add(connection)
         connection.asked_ms = self.node.clock_ms
         if self._is_absent(connection):
             self.group.after(0, partial(self._close, connection, "the client may have left"))

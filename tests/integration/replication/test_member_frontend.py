@@ -17,15 +17,14 @@ from tests.harness.waiting import until
 from zkd.base.bus.messages import (
     ACCEPT,
     ATTACHED,
-    CLAIMED,
     DENIED,
     GONE,
     HOLD,
     NEW_SESSION,
     READ_ONLY,
+    RESUMED,
     SESSION_CLOSED,
     AnswersMessage,
-    ClaimMessage,
     CloseConnMessage,
     DurableMessage,
     EpochsMessage,
@@ -33,6 +32,7 @@ from zkd.base.bus.messages import (
     InstallMessage,
     JoinMessage,
     RequestsMessage,
+    ResumeMessage,
     SavedMessage,
     TruncatedMessage,
     TruncateMessage,
@@ -190,12 +190,12 @@ def test_a_client_that_may_have_given_up_is_not_taken_into_the_next_role(member:
         member.request(Op.DELETE)
     member.role_over(HOLD)
     member.follow(2)
-    claim = member.expect(ClaimMessage)
-    tag, claims = claim.tag, claim.claims
-    assert [claim[0] for claim in claims] == [number]
+    request = member.expect(ResumeMessage)
+    tag, sessions = request.tag, request.sessions
+    assert [one[0] for one in sessions] == [number]
     assert closed(silent)
     member.send(
-        FRONTEND, AnswersMessage(member.incarnation, member.seq, [(0, tag, 0, CLAIMED, [0])])
+        FRONTEND, AnswersMessage(member.incarnation, member.seq, [(0, tag, 0, RESUMED, [0])])
     )
     assert member.request(Op.DELETE)[:2] == (number, 1)
     present.drop()

@@ -11,7 +11,7 @@ from storage_model import Model, open_engine, work_until
 
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage.settings import StorageSettings
-from zkd.storage.space import manager as steward
+from zkd.storage.space import manager
 from zkd.storage.txnlog import keeper as logkeeper
 from zkd.storage.txnlog import values
 from zkd.storage.txnlog.log import LogReader
@@ -23,11 +23,11 @@ SHORT = StorageSettings(flush_interval_s=0.0, log_retain=2, reserve_bytes=0)
 @pytest.fixture(autouse=True)
 def small_disk(monkeypatch):
     """The log's share of the volume is 2.2 MB, and each batch has a value file of its own."""
-    divide = steward.divide
+    divide = manager.divide
     monkeypatch.setattr(
-        steward, "divide", lambda *usage, **how: replace(divide(*usage, **how), log=2_300_000)
+        manager, "divide", lambda *usage, **how: replace(divide(*usage, **how), log=2_300_000)
     )
-    monkeypatch.setattr(steward, "MEASURE_S", 0.0)
+    monkeypatch.setattr(manager, "MEASURE_S", 0.0)
     monkeypatch.setattr(values, "FILE_BYTES", 1)
     monkeypatch.setattr(logkeeper, "WEIGH_S", 0.0, raising=False)
 

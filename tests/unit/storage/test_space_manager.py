@@ -1,4 +1,4 @@
-"""What the steward measures, allows and deletes, on volumes that have only numbers.
+"""What the space manager measures, allows and deletes, on volumes that have only numbers.
 
 test_space.py runs it on real volumes. Sizes are in MiB, unless they are multiplied by MIB.
 """
@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import apsw
 import pytest
 
-from zkd.storage.space import manager as stewarding
+from zkd.storage.space import manager as managing
 from zkd.storage.space import survey as surveying
 from zkd.storage.space.giving_up import CALM_S
-from zkd.storage.space.manager import HURRIED_S, MEASURE_BYTES, MEASURE_S, WAIT_MAX_S, Steward
+from zkd.storage.space.manager import HURRIED_S, MEASURE_BYTES, MEASURE_S, WAIT_MAX_S, SpaceManager
 from zkd.storage.space.rule import MIB, UNLIMITED, VolumeUsage, divide
 from zkd.storage.space.survey import ArchiveSizes, VolumeSurvey
 
@@ -65,7 +65,7 @@ class Writer:
 
 
 class Server:
-    """A steward with its files, volumes and clock. `devices` has the volume of each directory."""
+    """A manager with its files, volumes and clock. `devices` has the volume of each directory."""
 
     def __init__(self):
         self.devices = dict.fromkeys(("/data", "/log", HISTORY, SNAPSHOTS), 1)
@@ -74,7 +74,7 @@ class Server:
         self.history, self.snapshots = Archive(), Archive()
         self.archives = {"history": self.history, "snapshots": self.snapshots}
         self.reserve = SimpleNamespace(size=0, held=True)
-        self.steward = Steward(self.reserve, self.archives)
+        self.manager = SpaceManager(self.reserve, self.archives)
         self.has(tree=100, log=10)
 
     def has(self, **sizes):
@@ -95,15 +95,15 @@ class Server:
 
     def measure(self, after_s=1.0, appended=0):
         self.now += after_s
-        self.steward.appended += appended
-        self.steward.measure(self.keeper, self.tree)
-        return self.steward
+        self.manager.appended += appended
+        self.manager.measure(self.keeper, self.tree)
+        return self.manager
 
     def room(self):
         return self.measure().room_bytes / MIB
 
     def lost(self):
-        return {name: size / MIB for name, size in self.steward.given_up.items() if size}
+        return {name: size / MIB for name, size in self.manager.given_up.items() if size}
 
     def survey(self):
         return VolumeSurvey(Path(TREE), Path(LOG), 0, self.archives)
@@ -128,7 +128,7 @@ class Server:
 @pytest.fixture(name="server")
 def _server(monkeypatch):
     monkeypatch.setattr(surveying, "os", server := Server())
-    monkeypatch.setattr(stewarding, "time", server)
+    monkeypatch.setattr(managing, "time", server)
     return server
 
 
@@ -138,9 +138,9 @@ def shares(rule, **sizes):
 
 def test_nothing_is_allowed_or_asked_for_before_the_first_measurement(server):
     server.tree.busy = server.tree.is_cutting = True
-    steward = server.measure()
-    assert (steward.room_bytes, steward.room_after, steward.usable) == (0, (0, 0), {})
-    assert (steward.is_short, steward.is_behind, steward.measure_bytes) == (False, False, 0)
+    manager = server.measure()
+    assert (manager.room_bytes, manager.room_after, manager.usable) == (0, (0, 0), {})
+    assert (manager.is_short, manager.is_behind, manager.measure_bytes) == (False, False, 0)
 
 
 def test_a_survey_assigns_every_file_to_its_volume(server):
@@ -176,7 +176,7 @@ def test_the_tree_may_grow_into_all_but_the_reserve_and_the_files_that_stay(serv
     server.snapshots.has(40, 50, fixed=6)
     server.foreign[1] = 500 * MIB
     assert server.room() == TOTAL - 100 - RESERVE - 11 - 500
-    assert server.steward.usable == dict.fromkeys(
+    assert server.manager.usable == dict.fromkeys(
         [Path("/data"), Path("/log")], (TOTAL - 100 - 11 - 500) * MIB
     )
 
@@ -217,7 +217,7 @@ def test_the_room_counts_free_pages_and_what_is_not_yet_in_the_file(
     before, tree = server.room(), server.tree
     tree.pages.used, tree.pages.free, tree.pinned_bytes = used * MIB, free * MIB, pinned * MIB
     assert server.room() == before - less
-    assert server.steward.room_after == (7, (before - less + pinned) * MIB)
+    assert server.manager.room_after == (7, (before - less + pinned) * MIB)
 
 
 @pytest.mark.parametrize(
@@ -230,7 +230,7 @@ def test_a_copy_for_the_history_takes_no_room_up_to_half_of_the_reserve(
     server.devices[HISTORY] = device
     server.history.has(drafts=drafts)
     assert server.room() == before - less
-    assert isinstance(server.steward.room_bytes, int)  # it is sent to the peer as one
+    assert isinstance(server.manager.room_bytes, int)  # it is sent to the peer as one
 
 
 @pytest.mark.parametrize(("purge", "is_needed"), [(True, False), (False, False), (True, True)])
@@ -239,7 +239,7 @@ def test_the_tree_and_the_log_get_the_limits_of_their_own_volumes(server, purge,
     server.has(tree_wal=1, log_wal=2)
     server.keeper.settings.purge = purge
     if is_needed:
-        server.steward.is_log_needed = True
+        server.manager.is_log_needed = True
     server.measure()
     rule = {"keeps_log": not purge, "is_needed": is_needed}
     of_tree = shares(rule, free=TOTAL - 101, tree=100, wals=1)
@@ -252,7 +252,7 @@ def test_the_tree_and_the_log_get_the_limits_of_their_own_volumes(server, purge,
 def test_a_longer_log_on_the_same_volume_shortens_the_trees_steps(server, purge, is_needed):
     server.measure()
     before = server.tree.limits[0]
-    server.keeper.settings.purge, server.steward.is_log_needed = purge, is_needed
+    server.keeper.settings.purge, server.manager.is_log_needed = purge, is_needed
     server.measure()
     assert server.tree.limits[0] == server.tree.limits[1] < before
 
@@ -260,13 +260,13 @@ def test_a_longer_log_on_the_same_volume_shortens_the_trees_steps(server, purge,
 @pytest.mark.parametrize("device", [1, 2])
 def test_the_fuller_volume_sets_the_pace_of_measurements_and_of_writes(server, device):
     server.devices["/log"] = 2
-    steward = server.measure()
-    assert (steward.measure_at, steward.measure_bytes) == (server.now + MEASURE_S, MEASURE_BYTES)
+    manager = server.measure()
+    assert (manager.measure_at, manager.measure_bytes) == (server.now + MEASURE_S, MEASURE_BYTES)
     server.leave(30, device)
     server.measure()
-    assert steward.measure_bytes == min(server.tree.limits[:2]) // 4
-    assert isinstance(steward.measure_bytes, int)  # the compiled engine takes nothing else
-    assert (steward.wait_s(MIB), steward.wait_s(30 * MIB)) == (2.0, WAIT_MAX_S)
+    assert manager.measure_bytes == min(server.tree.limits[:2]) // 4
+    assert isinstance(manager.measure_bytes, int)  # the compiled engine takes nothing else
+    assert (manager.wait_s(MIB), manager.wait_s(30 * MIB)) == (2.0, WAIT_MAX_S)
     server.leave(0, device)
     assert server.measure().wait_s(MIB // 16) == 60 / 16
 
@@ -288,9 +288,9 @@ def test_writes_wait_only_while_storage_is_behind_and_can_catch_up(server, cause
     server.has(**{cause: 2000} if cause and cause != "flush" else {})
     server.tree.is_behind = cause == "flush"
     server.tree.has_work, server.keeper.has_excess = work == "tree", work == "log"
-    steward = server.measure()
-    assert steward.is_behind == bool(cause and work)
-    assert steward.measure_at == server.now + (HURRIED_S if cause and work else MEASURE_S)
+    manager = server.measure()
+    assert manager.is_behind == bool(cause and work)
+    assert manager.measure_at == server.now + (HURRIED_S if cause and work else MEASURE_S)
 
 
 def test_writes_do_not_wait_for_a_removed_directory(server):
@@ -320,7 +320,7 @@ def test_a_measurement_is_put_off_while_a_file_is_being_truncated(
     server.foreign[1] += 50 * MIB
     server.tree.busy, server.tree.is_cutting = busy, is_cutting
     assert (server.room() == before) == is_put_off
-    assert server.steward.measure_at == server.now + (HURRIED_S if is_put_off else MEASURE_S)
+    assert server.manager.measure_at == server.now + (HURRIED_S if is_put_off else MEASURE_S)
 
 
 @pytest.mark.parametrize(
@@ -344,7 +344,7 @@ def test_a_file_that_is_shrinking_is_no_order(server):
 
 @pytest.mark.parametrize("slower", ["tree", "log"])
 def test_an_order_lasts_until_both_files_have_shrunk(server, slower):
-    server.steward.is_ordered = True
+    server.manager.is_ordered = True
     server.tree.is_shrinking, server.keeper.has_excess = slower == "tree", slower == "log"
     assert server.measure().is_ordered
     assert server.tree.at_once is server.keeper.at_once is True
@@ -382,7 +382,7 @@ def test_spare_files_go_first_and_the_history_before_the_snapshots(server):
 
 def test_an_order_to_shrink_deletes_no_archive(server):
     fill(server)
-    server.steward.is_ordered = True
+    server.manager.is_ordered = True
     server.measure()
     assert server.lost() == {}
 
@@ -392,11 +392,11 @@ def test_archives_go_only_for_the_servers_writes(server, need):
     fill(server)
     server.snapshots.bytes[3] = MIB * (need == "snapshot")
     if need == "waiting":
-        server.steward.is_waiting = True
+        server.manager.is_waiting = True
     server.measure(appended=int(need == "append"))
     lost = server.lost()
     assert sum(lost.values()) == {"snapshot": 5, None: 0}.get(need, 4)
-    server.steward.is_waiting = False
+    server.manager.is_waiting = False
     server.has(tree=TOTAL - 31)
     server.measure()
     assert server.lost() == lost
@@ -429,14 +429,14 @@ def test_archives_are_withheld_while_another_program_grows_on_their_volume(serve
     server.history.has(spare=100)
     server.measure()
     server.leave(2, archives)
-    server.steward.is_waiting = True
+    server.manager.is_waiting = True
     suspicious = server.measure(appended=1).room_bytes
-    server.steward.is_waiting = False
+    server.manager.is_waiting = False
     assert (server.lost(), server.keeper.is_crowded) == ({}, log == archives)
     calm = server.measure(after_s=CALM_S).room_bytes
     assert calm - suspicious == 100 * MIB * (archives == 1)
     assert server.keeper.is_crowded == (log == archives)
-    server.steward.is_waiting = True
+    server.manager.is_waiting = True
     server.measure()
     assert not server.keeper.is_crowded, "a waiting write gets the log's space"
 
@@ -488,6 +488,6 @@ def test_on_a_full_disk_each_file_is_settled_once_the_other_has_made_room(server
 
     server.tree.settle, server.tree.is_shrinking = settle, is_ordered
     server.keeper.shrink = lambda upto, hurried: (upto, hurried) == (5, True) and work("log")
-    server.steward.is_ordered = is_ordered
-    server.steward.settle(server.keeper, server.tree)
+    server.manager.is_ordered = is_ordered
+    server.manager.settle(server.keeper, server.tree)
     assert (turns, server.lost()) == ([], {} if is_ordered else {"free_pages": 2})

@@ -96,7 +96,7 @@ def test_the_tree_grows_exactly_to_the_ceiling():
 
 
 @pytest.mark.parametrize(
-    ("rooms", "expected"),
+    ("headroom", "expected"),
     [
         pytest.param({1: 9, 2: 1, 3: 8}, 2, id="equal volumes"),
         pytest.param({1: 9, 2: 9, 3: 8, 4: 2}, 4, id="an equal observer"),
@@ -107,9 +107,9 @@ def test_the_tree_grows_exactly_to_the_ceiling():
         pytest.param({1: 0, 2: 100, 3: 100}, 1, id="the leader"),
     ],
 )
-def test_the_member_that_limits_the_tree(rooms, expected):
-    rooms = {member: mib * MIB for member, mib in rooms.items()}
-    assert limiting_member(rooms, 1, lambda members: len(members - {4}) >= 2, 0) == expected
+def test_the_member_that_limits_the_tree(headroom, expected):
+    headroom = {member: mib * MIB for member, mib in headroom.items()}
+    assert limiting_member(headroom, 1, lambda members: len(members - {4}) >= 2, 0) == expected
 
 
 def test_growth_resumes_only_after_room_has_lasted():

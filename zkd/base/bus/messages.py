@@ -8,7 +8,7 @@ message in capitals: CLOSE_CONN is `CloseConnMessage`.
 Who sends what to whom:
 
     front-end -> peer      JOIN, REQUESTS, TOUCH, CONN_CLOSED
-                           in an ensemble also CONFIRM, CLAIM, SPARE, RECALL
+                           in an ensemble also CONFIRM, RESUME, SPARE, RECALL
     front-end -> storage   JOIN, FLUSH
     peer      -> storage   OPEN, TXNS, ROWS
                            in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL, LEARNERS_NEED
@@ -78,9 +78,9 @@ SESSION_CLOSED: Final = 7
 """The answer to the closeSession of a local session, which needs no transaction."""
 DENIED: Final = 8
 """The answer to a request that is refused without a transaction; payload = error code."""
-CLAIMED: Final = 9
-"""The peer's answer when a front-end asks to keep sessions after an election (CLAIM). The xid is
-the CLAIM's `tag`; payload = for each session its timeout, 0 if it is local, or -1 if refused."""
+RESUMED: Final = 9
+"""The peer's answer when a front-end asks to keep sessions after an election (RESUME). The xid is
+the RESUME's `tag`; payload = for each session its timeout, 0 if it is local, or -1 if refused."""
 
 # The values of `writes` in BEGIN and GRANT.
 REFUSE: Final = 0
@@ -101,7 +101,7 @@ IMPOSSIBLE: Final = -1
 """The zxid in TRUNCATED if storage cannot truncate: the log lacks the requested zxid, or the tree
 file may hold later transactions. The server then needs a snapshot."""
 
-# The bits of `how` in CLAIM.
+# The bits of `how` in RESUME.
 LOCAL: Final = 1
 """A flag of a session that is kept across an election: it was a local session."""
 REVALIDATE: Final = 2
@@ -161,14 +161,14 @@ class ConfirmMessage(NamedTuple):
     the leader has renewed its lease. The peer restarts the expiry timers of these sessions."""
 
 
-class ClaimMessage(NamedTuple):
+class ResumeMessage(NamedTuple):
     """Asks the peer to take over the sessions of clients that stayed connected in an election."""
 
     launch: int
     serial: int
-    """The number that the peer gave its current role; a claim for another role is ignored."""
+    """The number that the peer gave its current role; a request for another role is ignored."""
     tag: int
-    claims: list[tuple[int, int, int, Any, int]]
+    sessions: list[tuple[int, int, int, Any, int]]
     """For each client: (connection number, session, timeout_ms, identities, flags like LOCAL)."""
 
 
@@ -561,7 +561,7 @@ KINDS: Final[dict[type, int]] = {
     ConfirmMessage: 50,
     ConfirmedMessage: 51,
     TermMessage: 52,
-    ClaimMessage: 53,
+    ResumeMessage: 53,
     LearnersNeedMessage: 54,
     FreshMessage: 55,
     SpareMessage: 56,

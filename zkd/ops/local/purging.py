@@ -20,7 +20,7 @@ from zkd.ops.local.processes import ask, refresh_tree_file
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import DirectoryLock, DiskReserve, find_log, is_locked
 from zkd.storage.repair.recovery import explained, open_tree_writer
-from zkd.storage.space.manager import Steward
+from zkd.storage.space.manager import SpaceManager
 from zkd.storage.space.rule import divide
 from zkd.storage.space.shrinking import FreePages
 from zkd.storage.treefile.reader import open_tree
@@ -92,7 +92,9 @@ def _settle(config: Config) -> Counter[str]:
     """Work on a stopped server's files. The log is not replayed, since only a leader knows which of
     a member's transactions are committed."""
     settings = storage_settings(config)
-    steward = Steward(DiskReserve(config.data_log_dir, settings.reserve_bytes), archives_of(config))
+    manager = SpaceManager(
+        DiskReserve(config.data_log_dir, settings.reserve_bytes), archives_of(config)
+    )
     with ExitStack() as stack:
         for folder in {config.data_dir.resolve(), config.data_log_dir.resolve()}:
             stack.callback(DirectoryLock(folder).release)
@@ -101,6 +103,6 @@ def _settle(config: Config) -> Counter[str]:
         stack.callback(log.close)
         tree = stack.enter_context(closing(open_tree_writer(log, config.data_dir, settings)))
         keeper = stack.enter_context(closing(LogKeeper(log, settings)))
-        steward.is_ordered = True
-        steward.settle(keeper, tree)
-    return steward.given_up
+        manager.is_ordered = True
+        manager.settle(keeper, tree)
+    return manager.given_up

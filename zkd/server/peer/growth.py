@@ -36,7 +36,7 @@ class GrowthLimit:
         """The preparer of the tree whose growth this server decides; None on a learner."""
         self._footprints = Footprints(0)
         self.footprint = 0
-        self.rooms: dict[int, int] = {}
+        self.headroom: dict[int, int] = {}
         """The room of each member at the last decision, by server ID."""
         self.fullness = Fullness()
         self._was_full = False
@@ -87,12 +87,12 @@ class GrowthLimit:
         if preparer is None:
             return
         self.footprint = footprint = preparer.state.footprint()
-        self.rooms = {
+        self.headroom = {
             sid: room - max(0, footprint - self._footprints.at(zxid))
             for sid, (zxid, room) in {**self._learners, self.sid: self.own}.items()
         }
-        member = limiting_member(self.rooms, self.sid, self._is_quorum, footprint)
-        room = self.rooms[member]
+        member = limiting_member(self.headroom, self.sid, self._is_quorum, footprint)
+        room = self.headroom[member]
         self.fullness.judge(member, room, monotonic(), strict=strict)
         self._log_change()
         preparer.operations.ceiling = -UNLIMITED if self._was_full else footprint + room

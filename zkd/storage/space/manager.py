@@ -27,7 +27,7 @@ LASTS_S: Final = 60.0
 WAIT_MAX_S: Final = 8.0
 
 
-class Steward:
+class SpaceManager:
     """Keeps a server's files within their shares. Its methods pass SQLite's errors on."""
 
     def __init__(self, reserve: DiskReserve, archives: dict[str, Archive]) -> None:

@@ -335,7 +335,7 @@ def test_history_learns_who_has_written(front, monkeypatch):
 def test_after_an_election_resumption_finds_the_client_of_a_transaction(front, monkeypatch):
     client, resumption = front.client(), front.frontend.resumption
     monkeypatch.setattr(resumption, "applied", applied := Mock())
-    monkeypatch.setattr(resumption, "claimed", claimed := Mock())
+    monkeypatch.setattr(resumption, "take_resumed", resumed := Mock())
     for xid, waiting in ((1, "kept"), (3, "departed")):
         (txn,), (synced,) = front.peer.prepare(sent(client, SYNC, SET))
         anonymous = (txn[0], 0, 0, 0, *txn[4:])
@@ -352,8 +352,8 @@ def test_after_an_election_resumption_finds_the_client_of_a_transaction(front, m
         assert client.xids() == [xid, xid + 1]
         applied.assert_called_with(anonymous)
     sent(client, SYNC)
-    answer(client, bus.CLAIMED, [30], xid=7)
-    assert (claimed.mock_calls, client.state) == ([call(7, [30])], states.OPEN)
+    answer(client, bus.RESUMED, [30], xid=7)
+    assert (resumed.mock_calls, client.state) == ([call(7, [30])], states.OPEN)
 
 
 def test_the_writes_of_clickhouse_get_its_replies(begin):

@@ -287,8 +287,8 @@ class Commits:
     def _answer(self, answer: messages.Answer) -> None:
         """Handle the peer's answer to a request without a transaction, such as a sync."""
         number, xid, _, kind, payload = answer
-        if kind == messages.CLAIMED:
-            self._resumption.claimed(xid, payload)
+        if kind == messages.RESUMED:
+            self._resumption.take_resumed(xid, payload)
             return
         ends_request = kind in (
             messages.SYNCED,

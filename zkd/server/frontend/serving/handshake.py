@@ -186,14 +186,14 @@ class Handshakes:
             self._wait(client)
 
     def _reattach(self, client: ClientConnection) -> None:
-        """Claim the client's session. A request that its client has given up, for example while
+        """Reattach to the session. A request that its client has given up, for example while
         this server stood still, must not take the session from a later connection."""
         if has_closed(client.transport):
             client.close("client closed")
             return
         self.remove(client)
-        claim = (client.asked_session, client.password, client.asked_timeout_ms, client.identities)
-        self._to_peer.ask(client, 0, REATTACH, claim)
+        asked = (client.asked_session, client.password, client.asked_timeout_ms, client.identities)
+        self._to_peer.ask(client, 0, REATTACH, asked)
 
     # -- the response --------------------------------------------------------------------------
 

@@ -210,6 +210,6 @@ class Renewals:
             self.send_touches(now)
             self._leases.ask(now_ms)
             if peer is not None:
-                returning = [claim for claim, _ in self._returning.values()]
+                returning = [request for request, _ in self._returning.values()]
                 peer.send(ConfirmMessage(self._launch, now_ms, returning))
         self.close_overdue()

@@ -58,7 +58,7 @@ class KeptConnection:
         self.local = local
         self.writes_in_doubt = 0
         """The number of writes in flight when the role ended whose outcome is still unknown."""
-        self.claimed_as: object = None
+        self.requested_as: object = None
         """The connection's identities when the new role was last asked to take over its session."""
 
 
@@ -101,9 +101,9 @@ class Resumption:
         """The time at which the first connection began to wait for a new role."""
         self._timer: asyncio.TimerHandle | None = None
         """The timer that ends the connections' wait for a new role after election.wait."""
-        self._unclaimed: list[ClientConnection] = []
-        self._claims: dict[int, tuple[float, list[tuple[ClientConnection, int]]]] = {}
-        """The unanswered `ClaimMessage`s, by tag: when each was sent, and the connections whose
+        self._to_request: list[ClientConnection] = []
+        self._requests: dict[int, tuple[float, list[tuple[ClientConnection, int]]]] = {}
+        """The unanswered `ResumeMessage`s, by tag: when each was sent, and the connections whose
         sessions it asks the peer to take over, each with its `session_state` at that time."""
         self._last_tag = 0
         self.departed: dict[tuple[int, int], int] = {}
@@ -147,8 +147,8 @@ class Resumption:
         if term is not None:
             self._ended_at = monotonic()
         self._renewals.role_ended()
-        self._claims.clear()
-        self._unclaimed.clear()
+        self._requests.clear()
+        self._to_request.clear()
         self._writes.forget_unsent()
         self._to_peer.forget_in_flight()
         self._metrics.interrupted()
@@ -278,7 +278,7 @@ class Resumption:
         self.kept[client] = KeptConnection(self._last_term, local=local)
         client.cut_off()
         if self.term is not None:
-            self._claim_soon(client)
+            self._request_soon(client)
         elif self._timer is None:
             self._grant.deadline = self.stale_at()
 
@@ -327,8 +327,8 @@ class Resumption:
         self._renewals.role_began()
         self.departed, self._departing = self._departing, {}
         self._loop.call_later(DEPARTED_S, self.departed.clear)
-        self._unclaimed = list(self.kept)
-        self._claim()
+        self._to_request = list(self.kept)
+        self._request()
 
     def jumped(self, *, back: bool) -> None:
         """Close connections kept through an election, because the replica has skipped transactions:
@@ -345,18 +345,18 @@ class Resumption:
         self._metrics.not_resumed.value += 1
         client.close(reason)
 
-    def _claim_soon(self, client: ClientConnection) -> None:
-        if not self._unclaimed:
-            self._loop.call_soon(self._claim)
-        self._unclaimed.append(client)
+    def _request_soon(self, client: ClientConnection) -> None:
+        if not self._to_request:
+            self._loop.call_soon(self._request)
+        self._to_request.append(client)
 
-    def _claim(self) -> None:
+    def _request(self) -> None:
         """Ask the peer to take over the sessions of the connections that outlived the last role."""
-        clients, self._unclaimed = self._unclaimed, []
+        clients, self._to_request = self._to_request, []
         term, peer, now = self.term, self._to_peer.peer, monotonic()
         if term is None or peer is None:
             return
-        claimed, claims = [], []
+        requested, sessions = [], []
         for client in [c for c in clients if c in self.kept]:
             kept = self.kept[client]
             if not self._is_present(client, now):
@@ -369,16 +369,16 @@ class Resumption:
                 how |= messages.REVALIDATE | (
                     messages.UNFENCED if kept.local and kept.writes_in_doubt else 0
                 )
-            kept.claimed_as = client.identities
-            claimed.append((client, client.session_state))
-            claims.append(
+            kept.requested_as = client.identities
+            requested.append((client, client.session_state))
+            sessions.append(
                 (client.number, client.session, client.timeout_ms, client.identities, how)
             )
-        if claims:
+        if sessions:
             self._last_tag += 1
-            self._claims[self._last_tag] = (now, claimed)
+            self._requests[self._last_tag] = (now, requested)
             self._to_peer.flush()
-            peer.send(messages.ClaimMessage(self._launch, term.serial, self._last_tag, claims))
+            peer.send(messages.ResumeMessage(self._launch, term.serial, self._last_tag, sessions))
 
     def addressed(
         self, txn: messages.Txn, answer: Callable[[messages.Answer], None]
@@ -409,20 +409,20 @@ class Resumption:
             answer((client.number, xid, 0, messages.SYNCED, None))
         return addressed
 
-    def claimed(self, tag: int, results: list[int]) -> None:
-        """Handle the peer's answer to the `ClaimMessage` with `tag`: resume or close each
+    def take_resumed(self, tag: int, results: list[int]) -> None:
+        """Handle the peer's answer to the `ResumeMessage` with `tag`: resume or close each
         connection. A result is the session's timeout, 0 for a local session, or -1 if refused."""
-        term, claim = self.term, self._claims.pop(tag, None)
-        if term is None or claim is None:
+        term, request = self.term, self._requests.pop(tag, None)
+        if term is None or request is None:
             return
-        asked, claimed = claim
+        asked, requested = request
         waited = self._timer is not None
         resumed = 0
-        for (client, session_state), created_with_ms in zip(claimed, results, strict=True):
+        for (client, session_state), created_with_ms in zip(requested, results, strict=True):
             if client not in self.kept:
                 continue
             if client.session_state != session_state:
-                self._claim_soon(client)
+                self._request_soon(client)
             elif reason := self._obstacle(client, term, created_with_ms):
                 self._drop(client, reason)
             else:
@@ -463,7 +463,7 @@ class Resumption:
         )
 
     def _resume(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
-        if self.kept.pop(client).claimed_as is not client.identities:
+        if self.kept.pop(client).requested_as is not client.identities:
             self._to_peer.ask(client, 0, messages.IDENTITIES, client.identities)
         session_state = client.session_state
         client.resume_session()

@@ -18,7 +18,7 @@ from zkd.server.peer.member.clients.pacing import FULL_BATCH
 from zkd.server.peer.member.clients.service import ClientService
 from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.member.coordination.clickhouse import ClickHouseVoters
-from zkd.server.peer.member.coordination.headroom import MemberRooms
+from zkd.server.peer.member.coordination.headroom import HeadroomReports
 from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.lifecycle import Lifecycle
@@ -31,7 +31,7 @@ from zkd.server.peer.member.reporting.lag import LearnerMonitor
 from zkd.server.peer.member.reporting.status import MemberStatus
 from zkd.server.peer.member.roles.leader import LeaderRole
 from zkd.server.peer.member.roles.learner import LearnerRole
-from zkd.server.peer.member.roles.resumption import SessionClaims
+from zkd.server.peer.member.roles.resumption import SessionResumption
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.wire.sockets import is_from_canceled_handshake
 from zkd.telemetry import logs
@@ -93,7 +93,7 @@ class MemberProcess:
         self.leader_move = move = LeaderMove(
             loop, parts.log, driver, lambda: service.leads, self.over.set
         )
-        self.rooms = MemberRooms(parts.validator.growth, driver, network.links, move)
+        self.headroom = HeadroomReports(parts.validator.growth, driver, network.links, move)
         self.lifecycle = lifecycle = Lifecycle(
             loop, config, configurations, parts, sessions, driver, service, network, move, metrics
         )
@@ -152,7 +152,7 @@ class MemberProcess:
     def _handlers(self) -> dict[type, Callable[[Any], None]]:
         """Return the handler of each bus message, except RequestsMessage."""
         lifecycle, disk = self.lifecycle, self.lifecycle.disk
-        claims = SessionClaims(self.service, self.frontends, self.sessions)
+        resumption = SessionResumption(self.service, self.frontends, self.sessions)
         return {
             bus.OpenedMessage: lifecycle.on_opened,
             bus.FailedMessage: lifecycle.on_failed,
@@ -165,9 +165,9 @@ class MemberProcess:
             bus.TouchMessage: self.frontends.on_touch,
             bus.ConnClosedMessage: self.frontends.on_conn_closed,
             bus.ConfirmMessage: lifecycle.confirmations.on_confirm,
-            bus.ClaimMessage: claims.on_claim,
-            bus.SpareMessage: claims.on_spare,
-            bus.RecallMessage: claims.on_recall,
+            bus.ResumeMessage: resumption.on_resume,
+            bus.SpareMessage: resumption.on_spare,
+            bus.RecallMessage: resumption.on_recall,
             bus.QueryMessage: self._on_query,
             bus.ReplyMessage: self.questions.on_reply,
         }
@@ -330,11 +330,11 @@ class MemberProcess:
             service.grant()
         self.links.report_progress()
         self.learners.tick(now)
-        self.rooms.tick(now, leads=isinstance(service.role, LeaderRole))
+        self.headroom.tick(now, leads=isinstance(service.role, LeaderRole))
         self.network.ports.tick(now)
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:
-            candidates = self.learners.in_step() - self.rooms.cramped()
+            candidates = self.learners.in_step() - self.headroom.full_members()
             self.leader_move.prefer(self.config, candidates, now)
         if now - self.validator.submitted_at < TICK_S:
             service.submit_paced()

@@ -73,11 +73,11 @@ class LocalClients:
                     left.append(item)
         return left
 
-    def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
+    def _fences(self, handshake: tuple[int, bytes, int, Any]) -> bool:
         """Make a reconnecting client's local session global if writes from an earlier role may be
         in flight, so that the leader can refuse them. Return whether the session became global.
-        `claim` is the client's handshake, whose password must be right."""
-        sessions, (session, password, _, _) = self._sessions, claim
+        The password in the client's `handshake` must be right."""
+        sessions, (session, password, _, _) = self._sessions, handshake
         return sessions.password_fits(session, password) and sessions.fence(session, monotonic())
 
     def new(self, link: FrontEndLink, number: int, timeout_ms: int, identities: Any) -> None:
@@ -96,12 +96,12 @@ class LocalClients:
         self,
         link: FrontEndLink,
         number: int,
-        claim: tuple[int, bytes, int, Any],
+        handshake: tuple[int, bytes, int, Any],
         settle: Settle | None = None,
     ) -> None:
-        """Move a local session to a new connection; `claim` is the handshake. `settle` delays the
+        """Move a local session to a new connection that has sent `handshake`. `settle` delays the
         answer until the old connection's writes have completed, because clients reuse xids."""
-        session, password, timeout_ms, identities = claim
+        session, password, timeout_ms, identities = handshake
         sessions, frontends = self._sessions, self._frontends
         conn = link.add(number, session, identities)
         old = frontends.evict(session)

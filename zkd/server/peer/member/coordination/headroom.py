@@ -1,4 +1,4 @@
-"""Carries each learner's room to the leader, and the leader's decision to the learners.
+"""Carries each learner's headroom to the leader, and the leader's decision to the learners.
 
 Both travel on the side connection, which Apache ZooKeeper lacks, and on which earlier releases of
 zkd ignore unknown packets. An observer master or a relay passes on only the decision.
@@ -30,7 +30,7 @@ DECISION_WITHIN_S: Final = 2.0
 """How long a learner keeps the decision of an earlier leader, if its leader sends none."""
 
 
-class MemberRooms:
+class HeadroomReports:
     """Connects a member's `GrowthLimit` with the other members."""
 
     def __init__(
@@ -44,9 +44,9 @@ class MemberRooms:
         """The last packet on each side connection."""
         self._due = self._decided_at = 0.0
 
-    def cramped(self) -> set[int]:
+    def full_members(self) -> set[int]:
         """Return the members that must not become the leader, because they would refuse growth."""
-        return {sid for sid, room in self._growth.rooms.items() if room < RESUME_BYTES}
+        return {sid for sid, room in self._growth.headroom.items() if room < RESUME_BYTES}
 
     def tick(self, now: float, *, leads: bool) -> None:
         if now < self._due:
@@ -70,15 +70,15 @@ class MemberRooms:
         self._send(self._decisions(learners))
         if growth.fullness.member is None:
             return
-        rooms = {
+        headroom = {
             sid: room
-            for sid, room in growth.rooms.items()
+            for sid, room in growth.headroom.items()
             if sid == growth.sid or (live[sid].room and not live[sid].observer)
         }
-        own = rooms[growth.sid]
-        is_alone = quorum_room(rooms, is_quorum) > max(own, 0) + spread(growth.footprint)
+        own = headroom[growth.sid]
+        is_alone = quorum_room(headroom, is_quorum) > max(own, 0) + spread(growth.footprint)
         if own < RESUME_BYTES and is_alone:
-            self._move.step_down(max(rooms, key=rooms.__getitem__))
+            self._move.step_down(max(headroom, key=headroom.__getitem__))
 
     def _follow(self, following: Following, now: float) -> None:
         reports = following.reports
@@ -92,7 +92,7 @@ class MemberRooms:
         self._send(packets)
 
     def _decisions(self, learners: Learners) -> dict[int, Packet]:
-        """Return a FULL packet for the side connection of each learner that reports its room."""
+        """Return a FULL packet for the side connection of each learner that reports headroom."""
         member = self._growth.fullness.member
         packet = (Kind.FULL, -1 if member is None else member, None, None)
         return {conn: packet for conn, handler in learners.sides.items() if handler.room}

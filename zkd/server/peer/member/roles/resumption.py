@@ -1,4 +1,4 @@
-"""Handles the front-ends' requests to reclaim sessions in a new role, and to renew their leases.
+"""Handles the front-ends' requests to resume sessions in a new role, and to renew their leases.
 
 A front-end can keep client connections through an election. A learner then revalidates their
 sessions with the leader, which from then on refuses their writes from before the election. The
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from zkd.zab.outputs import Confirmed
 
 
-class Claim:
+class ResumeRequest:
     """A front-end's request that a connection keep its session after a change of role."""
 
     def __init__(self, conn: Conn, timeout_ms: int, how: int) -> None:
@@ -39,7 +39,7 @@ class Claim:
         self.valid = valid
 
 
-class SessionClaims:
+class SessionResumption:
     """Handles the front-ends' requests to keep sessions through elections and partitions."""
 
     def __init__(
@@ -70,26 +70,26 @@ class SessionClaims:
         if link is not None:
             link.outbox.send(messages.RecalledMessage(message.conn, known and admitted, local))
 
-    def on_claim(self, message: messages.ClaimMessage) -> None:
+    def on_resume(self, message: messages.ResumeMessage) -> None:
         """Answer a front-end's request to keep its connections' sessions in the new role. A request
         for an earlier role is dropped, because the front-end repeats it."""
         service, link = self._service, self._frontends.links.get(message.launch)
         if link is None or not service.begun or message.serial != service.serial:
             return
-        claims = [self._take(link, *item) for item in message.claims]
+        requests = [self._take(link, *item) for item in message.sessions]
         role = service.role
         if not isinstance(role, LearnerRole):  # a leader has committed the whole history
-            link.answers.append(self._answer(message.tag, service.seen_zxid(), claims))
+            link.answers.append(self._answer(message.tag, service.seen_zxid(), requests))
             return
-        for claim in claims:
-            session = claim.conn.session
+        for request in requests:
+            session = request.conn.session
             if (
-                claim.valid
-                and claim.how & messages.REVALIDATE
+                request.valid
+                and request.how & messages.REVALIDATE
                 and session not in self._sessions.local
             ):
-                role.revalidate(session, claim.timeout_ms, claim.revalidated)
-        role.barrier(partial(self._passed, role, message.launch, message.tag, claims))
+                role.revalidate(session, request.timeout_ms, request.revalidated)
+        role.barrier(partial(self._passed, role, message.launch, message.tag, requests))
 
     def _take(
         self,
@@ -99,33 +99,33 @@ class SessionClaims:
         timeout_ms: int,
         identities: Any,
         how: int,
-    ) -> Claim:
+    ) -> ResumeRequest:
         """Try to give a session back to connection `number`, which stayed open through an election.
         `how` has flags: LOCAL for a local session, REVIVE to recreate the session if it expired."""
         sessions = self._sessions
         conn = link.conns.get(number)
         if conn is None:
             conn = link.add(number, session, identities)
-        claim = Claim(conn, timeout_ms, how)
+        request = ResumeRequest(conn, timeout_ms, how)
         now_ms = int(monotonic() * 1000)
         if how & messages.UNFENCED:
             sessions.unfenced.add(session)
         if how & messages.REVIVE and sessions.fence(session, monotonic()):
             how &= ~messages.LOCAL
         if not self._is_free(conn):
-            claim.valid = False
+            request.valid = False
         elif how & messages.LOCAL and session not in sessions.known():
             sessions.owners[session] = conn
             sessions.local.create(session, timeout_ms, now_ms)
         elif not sessions.leading:
             sessions.own(session, timeout_ms, conn)
         elif how & messages.REVIVE:
-            claim.valid = False  # its lease would begin without a confirmation
+            request.valid = False  # its lease would begin without a confirmation
         else:
-            claim.valid = sessions.adopt(conn) and sessions.tracker.touch(
+            request.valid = sessions.adopt(conn) and sessions.tracker.touch(
                 session, now_ms, timeout_ms
             )
-        return claim
+        return request
 
     def _is_free(self, conn: Conn) -> bool:
         """Return whether the connection is still open and its session has no other owner."""
@@ -134,35 +134,36 @@ class SessionClaims:
         return conn.link.conns.get(conn.number) is conn and free
 
     def _passed(
-        self, role: LearnerRole, launch: int, tag: int, claims: list[Claim], zxid: int
+        self, role: LearnerRole, launch: int, tag: int, requests: list[ResumeRequest], zxid: int
     ) -> None:
-        """Tell a front-end which of its connections (`claims`) keep their sessions in the new role.
+        """Tell a front-end which connections of its `requests` keep their sessions in the new role.
         Called when the leader has revalidated the sessions and answered a sync() with `zxid`.
         Expired sessions that the front-end has marked with REVIVE are recreated first."""
         sessions = self._sessions
         known, revived = sessions.known(), False
-        for claim in claims:
-            conn, session = claim.conn, claim.conn.session
+        for request in requests:
+            conn, session = request.conn, request.conn.session
             if not self._is_free(conn):
-                claim.valid = False
+                request.valid = False
             elif session in known:
-                sessions.own(session, claim.timeout_ms, conn)
-            elif claim.how & messages.REVIVE and session not in sessions.local:
-                claim.how &= ~messages.REVIVE
-                claim.valid = revived = True
-                role.create_session(conn, claim.timeout_ms)
+                sessions.own(session, request.timeout_ms, conn)
+            elif request.how & messages.REVIVE and session not in sessions.local:
+                request.how &= ~messages.REVIVE
+                request.valid = revived = True
+                role.create_session(conn, request.timeout_ms)
         if revived:
-            role.barrier(partial(self._passed, role, launch, tag, claims))
+            role.barrier(partial(self._passed, role, launch, tag, requests))
         else:
-            role.answer_in_order(zxid, launch, self._answer(tag, zxid, claims))
+            role.answer_in_order(zxid, launch, self._answer(tag, zxid, requests))
 
-    def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> messages.Answer:
+    def _answer(self, tag: int, zxid: int, requests: list[ResumeRequest]) -> messages.Answer:
         known, local = self._sessions.known(), self._sessions.local
         results = []
-        for claim in claims:
-            session = claim.conn.session
-            results.append(known.get(session, 0 if session in local else -1) if claim.valid else -1)
-        return (0, tag, zxid, messages.CLAIMED, results)
+        for request in requests:
+            session = request.conn.session
+            result = known.get(session, 0 if session in local else -1)
+            results.append(result if request.valid else -1)
+        return (0, tag, zxid, messages.RESUMED, results)
 
 
 class Confirmations:
