@@ -125,8 +125,8 @@ class FrontEndProcess:
         """Build the parts that exchange requests, transactions and leases with the peer."""
         launch = self.child.launch
         self.writes = WriteQueue(
-            self.config, launch, self.loop, self.grant, self.replica, self.to_peer, self.metrics,
-            self.reporters.audit,
+            self.config, launch, self.loop, self.clients, self.grant, self.replica, self.to_peer,
+            self.metrics, self.reporters.audit,
         )
         self.from_peer = FromPeer(
             self.child.name, launch, self.log, self.clients, self.grant, self.replica,
@@ -172,11 +172,11 @@ class FrontEndProcess:
         """Build the parts that handle the requests of a connection with a session."""
         config, loop, reporters = self.config, self.loop, self.reporters
         self.logins = ClientLogins(
-            config, loop, self.log, self.auth, self.to_peer, self.tenants, self.metrics,
-            required_schemes(config, self.auth),
+            config, loop, self.log, self.auth, self.clients, self.to_peer, self.tenants,
+            self.metrics, required_schemes(config, self.auth),
         )
         self.authenticator = Authenticator(
-            config, loop, self.log, self.auth, self.logins, self.writes, self.metrics,
+            config, loop, self.log, self.auth, self.clients, self.logins, self.writes, self.metrics,
             reporters.audit, lambda client: self.pipeline.resume(client),
         )
         self.long_reads = LongReads(
@@ -184,7 +184,7 @@ class FrontEndProcess:
             lambda client, has_held: self.pipeline.long_read_ended(client, has_held),
         )
         self.reads = Reads(
-            config, self.log, self.auth, self.grant, self.replica, self.tenants,
+            config, self.log, self.auth, self.clients, self.grant, self.replica, self.tenants,
             self.authenticator, self.long_reads, reporters,
         )
         self.pipeline: Pipeline = Pipeline(
@@ -265,21 +265,7 @@ class FrontEndProcess:
 
     def _on_closed(self, client: ClientConnection, reason: str) -> None:
         """Remove a closed connection from every part, and report it to the peer."""
-        self.reporters.remove(client)
-        self.writes.remove(client)
-        self.intake.remove(client)
         self.clients.remove(client)
-        self.renewals.remove(client)
-        self.resumption.remove(client)
-        self.handshakes.remove(client)
-        if client.admitted:
-            self.admission.disconnect(client.address[0], client.transport, secure=client.secure)
-        if client.watching:
-            self.replica.watches.remove_connection(client)
-        self.tenants.remove(client)
-        self.authenticator.remove(client)
-        if self.reads.clickhouse is not None:
-            self.reads.clickhouse.remove(client)
         session = hexadecimal(client.session)
         self.log.debug("client.closed", client=client.host_port, session=session, reason=reason)
         if client.started:

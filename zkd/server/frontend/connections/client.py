@@ -2,7 +2,8 @@
 
 A `ClientConnection` sends replies, pauses its socket, and closes; pipeline.py handles its requests.
 Only its own methods change its states, pauses and flags, which states.py describes.
-No object may keep a reference to a closed connection, so that reference counting frees it.
+A part that holds connections subscribes to `Clients.on_close`, so that reference counting frees
+each closed one.
 """
 
 from __future__ import annotations
@@ -537,6 +538,12 @@ class Clients:
         self._sent_before = 0
         """The packets sent on closed connections or before `crst`, less those before `srst`."""
         self._last_number = 0
+        self._subscribers: list[Callable[[ClientConnection], None]] = []
+
+    def on_close(self, release: Callable[[ClientConnection], None]) -> None:
+        """Have `release` called with each closed connection, while it still has its `pending`.
+        A part subscribes in its constructor, and is thus called after the parts below it."""
+        self._subscribers.append(release)
 
     def next_number(self) -> int:
         self._last_number += 1
@@ -565,6 +572,7 @@ class Clients:
         self.touched.add(client)
 
     def remove(self, client: ClientConnection) -> None:
+        """Remove a closed connection from the index, and then from every part."""
         self.connections.pop(client.number, None)
         self.sessionless.discard(client)
         self.touched.discard(client)
@@ -573,6 +581,8 @@ class Clients:
             self._sent_before += client.sent
         if self.sessions.get(client.session) is client:
             del self.sessions[client.session]
+        for release in self._subscribers:
+            release(client)
 
     def packets_sent(self) -> int:
         """Return the number of replies and events since the last `srst`, on all connections."""

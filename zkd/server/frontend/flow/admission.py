@@ -13,7 +13,7 @@ from zkd.base.system.cgroup import Memory
 from zkd.base.system.heap import return_free_memory
 from zkd.config import Config
 from zkd.config.memory import ENOUGH, FULL, LOW
-from zkd.server.frontend.connections.client import Clients, format_address
+from zkd.server.frontend.connections.client import ClientConnection, Clients, format_address
 from zkd.server.frontend.flow.limits import (
     PLAIN_BYTES,
     TLS_BYTES,
@@ -60,6 +60,7 @@ class Admission:
         """This front-end's connections per address, as last sent to the other front-ends."""
         self.is_memory_full = False
         """Whether new sessions are refused for lack of memory. `MemoryGuard` sets it."""
+        clients.on_close(self.remove)
 
     def configure(self, config: Config) -> None:
         self.counter.configure(config)
@@ -101,6 +102,10 @@ class Admission:
         """Stop counting a connection that `connect` has accepted."""
         (self.secure_counter if secure else self.counter).remove(address)
         self.room.remove(address, transport)
+
+    def remove(self, client: ClientConnection) -> None:
+        if client.admitted:
+            self.disconnect(client.address[0], client.transport, secure=client.secure)
 
     def admits_session(self, session: int) -> bool:
         """Return whether the connection throttle admits a ConnectRequest; `session` is 0 if new."""

@@ -82,6 +82,7 @@ class Intake:
         """The connections that have held more than OWN_BYTES since the last tick."""
         self._changed: set[ClientConnection] = set()
         self._calm_s = 0.0
+        clients.on_close(self.remove)
 
     def add(self, client: ClientConnection) -> None:
         """Make a connection read in short pieces if the room is scarce."""

@@ -96,6 +96,7 @@ class Tenants:
         self._serving: TenantQueue | None = None
         self._reports: dict[str, tuple[float, dict[str, Report]]] = {}
         """For each other front-end: when it last sent its usage, and that usage by tenant."""
+        clients.on_close(self.remove)
 
     def configure(self) -> None:
         """Apply the configured tenants, also to the clients that are already connected."""
@@ -174,7 +175,7 @@ class Tenants:
                 queues[client] = queue
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a closed connection. The caller must have removed its watches."""
+        """Forget a closed connection. The replica has already removed its watches."""
         self._by_client.pop(client, None)
         self._by_claim.pop(client, None)
         self._restored.pop(client, None)

@@ -29,7 +29,7 @@ from zkd.plugins import api
 from zkd.plugins.auth import OFF_S, AuthRegistry
 from zkd.plugins.logins import PLAIN, SASL
 from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.frames import PING_BYTES, without_pings
 from zkd.server.frontend.logins.client_logins import ClientLogins
 from zkd.server.frontend.metrics import FrontEndMetrics
@@ -58,6 +58,7 @@ class Authenticator:
         loop: asyncio.AbstractEventLoop,
         log: Log,
         auth: AuthRegistry,
+        clients: Clients,
         logins: ClientLogins,
         writes: WriteQueue,
         metrics: FrontEndMetrics,
@@ -78,12 +79,12 @@ class Authenticator:
         self.undecided: dict[ClientConnection, float] = {}
         """The connections for which an auth plugin's `on_connect` timed out, and when to retry."""
         self._ping_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
+        clients.on_close(self.remove)
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a closed connection, with its logins and its calls to providers."""
+        """Forget a closed connection."""
         self.undecided.pop(client, None)
         self._stop_pings(client)
-        self._logins.remove(client)
 
     def start(self, client: ClientConnection, xid: int, scheme: str, data: bytes | None) -> None:
         """Pass an auth packet to its provider. The client's later requests wait for the result."""

@@ -22,7 +22,7 @@ from zkd.plugins import logins as calls
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.logins import login_book
 from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, Retry
@@ -49,6 +49,7 @@ class ClientLogins:
         loop: asyncio.AbstractEventLoop,
         log: Log,
         auth: AuthRegistry,
+        clients: Clients,
         to_peer: ToPeer,
         tenants: Tenants,
         metrics: FrontEndMetrics,
@@ -71,6 +72,7 @@ class ClientLogins:
         self._next: dict[Owner, Callable[[], None]] = {}
         """For each login or retry, the function that cancels its timer or provider call."""
         self._end_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
+        clients.on_close(self.remove)
 
     def remove(self, client: ClientConnection) -> None:
         """Forget a connection that has ended, with its timers and its queued calls."""

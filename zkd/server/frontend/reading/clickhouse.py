@@ -12,7 +12,7 @@ from zkd.base import budget
 from zkd.base.jute.codec import Malformed, int_
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.jute.records import Stat
-from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.replies import data_reply
 from zkd.server.frontend.replica.cache import EXISTS, GET_DATA, path_record
 from zkd.server.frontend.replica.frozen_tree import FrozenTree
@@ -42,7 +42,7 @@ EPHEMERAL: Final = 2
 class ClickHouseOffer:
     """Announces Keeper's operations while they can be served, and translates their requests."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, clients: Clients) -> None:
         config = replica.config
         self.stands = not config.distributed
         """Whether the operations are served. On a member, the peer decides."""
@@ -59,6 +59,7 @@ class ClickHouseOffer:
         }
         for op in (GET_DATA, EXISTS):  # the cache would answer with a stored znode
             replica.cache.excluded |= {op + path_record(path) for path in self._znodes}
+        clients.on_close(self._relying.discard)
 
     def change(self, stands: bool) -> None:
         """Begin or end the offer. Its end closes the connections that rely on the offer."""
@@ -73,9 +74,6 @@ class ClickHouseOffer:
 
     def is_known_to(self, client: ClientConnection) -> bool:
         return client in self._relying
-
-    def remove(self, client: ClientConnection) -> None:
-        self._relying.discard(client)
 
     def translated(self, op: int, frame: bytes) -> bytes:
         """Return a request from its opcode on: as an extended multi if it has Keeper's writes."""

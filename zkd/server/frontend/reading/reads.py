@@ -20,7 +20,7 @@ from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.replies import data_reply, string, strings
 from zkd.server.frontend.counters import Tally
 from zkd.server.frontend.flow.tenants import Tenants
@@ -87,6 +87,7 @@ class Reads:
         config: Config,
         log: Log,
         auth: AuthRegistry,
+        clients: Clients,
         grant: Grant,
         replica: Replica,
         tenants: Tenants,
@@ -129,7 +130,7 @@ class Reads:
         }
         self.clickhouse: ClickHouseOffer | None = None
         if config.clickhouse_extensions:
-            self.clickhouse = ClickHouseOffer(replica)
+            self.clickhouse = ClickHouseOffer(replica, clients)
             answers[Op.FILTERED_LIST] = self._filtered_list
         self.handlers: dict[int, ReadHandler] = {}
         """The handler of each opcode that has the trait LOCAL (zkd/base/jute/names.py)."""

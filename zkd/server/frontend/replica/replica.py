@@ -82,6 +82,7 @@ class Replica:
         self._clients = clients
         self._metrics = metrics
         self._fired: dict[int, Summary] = metrics.fired
+        clients.on_close(self.watches.remove_connection)
 
     @property
     def applied(self) -> int:

@@ -62,6 +62,7 @@ class Reporters:
         self._clients = clients
         self._replica = replica
         self._to_peer = to_peer
+        clients.on_close(self.remove)
 
     def configure(self) -> None:
         slow_ms = self._config.slow_request

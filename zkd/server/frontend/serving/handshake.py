@@ -85,6 +85,7 @@ class Handshakes:
         """The handshakes that wait for a leader, and the time until which each waits."""
         self.on_attached: Callable[[ClientConnection], None] | None = None
         """Called with each connection that gets its session."""
+        clients.on_close(self.remove)
 
     # -- the request ---------------------------------------------------------------------------
 

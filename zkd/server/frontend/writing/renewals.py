@@ -64,6 +64,7 @@ class Renewals:
         """For each client, the zxid at which its session was last found to own no ephemerals."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
+        clients.on_close(self.remove)
 
     def send_touches(self, now: float, *, crowded: bool = False) -> None:
         """Report to the peer the sessions whose clients have sent anything since the last call,

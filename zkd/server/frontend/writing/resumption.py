@@ -111,6 +111,7 @@ class Resumption:
         xid) -> connection number. If one commits, audit and history can name its writer."""
         self._departing: dict[tuple[int, int], int] = {}
         """The entries that are collected to become `departed` when the next role begins."""
+        clients.on_close(self.remove)
 
     @property
     def waits(self) -> bool:

@@ -24,7 +24,7 @@ from zkd.base.bus.txns import CONN, LAUNCH, RESULTS, XID
 from zkd.base.jute.protocol import Op
 from zkd.config import Config
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.states import Forwarded
 from zkd.server.frontend.flow.limits import LargeRequestBudget
 from zkd.server.frontend.grant import Grant
@@ -146,6 +146,7 @@ class WriteQueue:
         config: Config,
         launch: int,
         loop: asyncio.AbstractEventLoop,
+        clients: Clients,
         grant: Grant,
         replica: Replica,
         to_peer: ToPeer,
@@ -186,6 +187,7 @@ class WriteQueue:
         self._audited_in_tick = 0
         """The audited writes since the last tick. Other requests in flight cause no events."""
         self.configure(config)
+        clients.on_close(self.remove)
 
     def configure(self, config: Config) -> None:
         self.in_flight_max = max(config.global_outstanding_limit // config.frontends, 1)
