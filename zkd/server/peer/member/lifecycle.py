@@ -20,9 +20,10 @@ from zkd.server.peer.member import settings
 from zkd.server.peer.member.clients.local_clients import LocalClients
 from zkd.server.peer.member.coordination.succession import Succession
 from zkd.server.peer.member.health import extent
-from zkd.server.peer.member.health.blockers import DiskStall, EpochConflict, IdentityKeeper
+from zkd.server.peer.member.health.blockers import DiskStall, ElectionLog, EpochConflict
 from zkd.server.peer.member.health.divergence import Divergence
 from zkd.server.peer.member.persistence.disk import Disk, LogHistory
+from zkd.server.peer.member.persistence.identity_file import IdentityFile
 from zkd.server.peer.member.persistence.progress_file import ProgressFile
 from zkd.server.peer.member.roles import read_only
 from zkd.server.peer.member.roles.leader import LeaderRole
@@ -88,7 +89,8 @@ class Lifecycle:
         self._core_settings = settings.core_settings(config)
         self.roles = Roles(config, parts, sessions, driver, service, metrics)
         self.confirmations = Confirmations(driver, service, parts.frontends, sessions)
-        self.identity = IdentityKeeper(config, log)
+        self.identity = IdentityFile(config.data_dir, log)
+        self._election_log = ElectionLog(config, log)
         self._progress = ProgressFile(config.data_dir, log)
         self.conflict = EpochConflict(log, config, self._core_settings.sync_ms / 1000)
         self._succession = Succession(metrics.failovers)
@@ -134,8 +136,8 @@ class Lifecycle:
             o.SessionKeyAwaited: lambda output: passwords.awaits(output.members),
             o.SaveProgress: self._progress.save,
             o.RolledBack: self._progress.report,
-            o.Stranger: self.identity.stranger,
-            o.QuorumWiped: self.identity.quorum_wiped,
+            o.Stranger: self._election_log.stranger,
+            o.QuorumWiped: self._election_log.quorum_wiped,
             o.RoleChanged: self._role_changed,
             o.Serving: self._serving,
             o.Confirmed: self.confirmations.confirmed,
@@ -156,7 +158,7 @@ class Lifecycle:
         self._perhaps_read_only(now)
         if core is not None and self._validator.tree is not None:
             core.extent = extent.measure(self._validator.tree, core.extent)
-        self.identity.watch(self._driver.core, now)
+        self._election_log.watch(self._driver.core, now)
         if self._config.oracle_path is not None and now >= self._read_oracle_at:
             self._read_oracle_at = now + ORACLE_EVERY_S
             self._driver.feed(i.Oracle(settings.read_oracle(self._config)))
@@ -328,7 +330,7 @@ class Lifecycle:
         self._trusted = True
         self.disk.keep_old_data("")
         self.conflict.clear()
-        self.identity.serves()
+        self._election_log.serves()
         self._sessions.serves(output.epoch)
         self.divergence.serves(self._service.committed)
         took_ms = self._metrics.serving(output.role)

@@ -12,7 +12,6 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration
 from zkd.server.peer.member.health.extent import describe
-from zkd.storage import identity
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.state import DISK_STALLED
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 
     from zkd.config import Config
     from zkd.telemetry.logs import Log
-    from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, SaveIdentity, Stranger
+    from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, Stranger
     from zkd.zab.peer import QuorumPeer
 
 OTHER_ENSEMBLE: Final = "other_ensemble"
@@ -38,39 +37,17 @@ SLOW_DISK_MS: Final = 5000
 """How long a commit waits for the disk before the status says so, whatever syncLimit is."""
 
 
-class IdentityKeeper:
-    """Stores the ID of the ensemble that this server's data belongs to. Also logs servers of other
-    ensembles, and elections that wait for absent servers."""
+class ElectionLog:
+    """Logs servers of other ensembles, and elections that wait for absent servers."""
 
     def __init__(self, config: Config, log: Log) -> None:
-        self._config = config
         self._log = log
         self._strangers: set[tuple[int, str, str]] = set()
         self._unreported: list[tuple[Stranger, float]] = []
         """The servers of other ensembles that are still to be logged, each with the latest time."""
-        self._identity: EnsembleIdentity | None = None
         self._founds = config.ensemble_join is False
         self._wait = NO_REASON
         self._report_at: float | None = None
-
-    def read(self, *, blank: bool) -> EnsembleIdentity:
-        """Read the ensemble identity from disk, or raise OperatorError. If the server is `blank`
-        (it has neither a transaction nor an epoch), an ID left by a standalone start is dropped."""
-        stored = identity.read(self._config.data_dir)
-        self._identity = (
-            EnsembleIdentity(floor=stored.floor) if blank and stored.settled else stored
-        )
-        return self._identity
-
-    def current(self) -> EnsembleIdentity:
-        """Return the ensemble identity, reading it from disk if needed. Raises OperatorError."""
-        return self._identity or self.read(blank=False)
-
-    def save(self, output: SaveIdentity) -> None:
-        """Write the ensemble identity to disk. Raises OperatorError."""
-        identity.write(self._config.data_dir, output.identity)
-        self._identity = stored = output.identity
-        self._log.info("member.identity", ensemble=stored.id, settled=stored.settled)
 
     def stranger(self, output: Stranger) -> None:
         """Have `watch` log a server of another ensemble, once for each server."""
