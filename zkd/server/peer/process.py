@@ -159,12 +159,12 @@ class PeerProcess:
 
     def _statistics(self, asked: Statistics) -> Reply:
         role, progress = self.role, self.child.progress
-        hindrance = Reason("storage_starting", progress) if progress else role.hindrance
+        blocker = Reason("storage_starting", progress) if progress else role.blocker
         state = {
             "serving": self.validator.tree is not None,
             "accepting": role.state == SERVING,
-            "hindrance": hindrance.text,
-            "hindrance_code": hindrance.code,
+            "hindrance": blocker.text,
+            "hindrance_code": blocker.code,
             "zxid": role.seen_zxid(),
         }
         return self.parts.statistics(asked, state)

@@ -76,7 +76,7 @@ class Standalone(Primary):
     # -- seen from outside ---------------------------------------------------------------------
 
     @property
-    def hindrance(self) -> Reason:
+    def blocker(self) -> Reason:
         """The reason why writes cannot be logged now, for operators; empty if they can."""
         if self.state == FULL:
             return DISK_FULL

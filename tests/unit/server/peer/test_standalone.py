@@ -181,7 +181,7 @@ def test_writes_are_refused_when_storage_stays_away(server: Server) -> None:
 def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) -> None:
     server.session(5)
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
-    assert server.peer.role.hindrance.code == "disk_full"
+    assert server.peer.role.blocker.code == "disk_full"
     assert not server.peer.sessions.owners
     (begin,) = only(bus.BeginMessage, server.bus.take("frontend 1"))
     assert (begin.committed, begin.writes, begin.forget, begin.pending) == (0, bus.REFUSE, True, [])
@@ -194,7 +194,7 @@ def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) 
 def test_messages_for_an_earlier_peer_are_ignored(server: Server) -> None:
     server.hears(bus.FailedMessage(LAUNCH - 1, 1, 0, "no space"))
     server.hears(bus.OpenedMessage(LAUNCH - 1, 9, 0, 0, 1, 0, 0, "", 0))
-    assert server.peer.role.hindrance.code == ""
+    assert server.peer.role.blocker.code == ""
     assert server.peer.parts.storage.incarnation == 1
 
 

@@ -274,7 +274,7 @@ class MemberStatus:
         text = f"{name} at zxid {service.seen_zxid():#x}"
         if service.begun and not self._is_stale():
             return True, text
-        return False, f"Not serving, {text}: {self._hindrance()}"
+        return False, f"Not serving, {text}: {self._blocker()}"
 
     def answer(self, query: Query) -> Reply:
         """Execute a query's command (reset, move the leader), if any, and return statistics."""
@@ -301,11 +301,11 @@ class MemberStatus:
 
     def _role_statistics(self) -> dict[str, Any]:
         config, service, core = self._config, self._service, self._driver.core
-        hindrance = self._hindrance()
+        blocker = self._blocker()
         answer: dict[str, Any] = {
-            "accepting": (service.begun and not self._is_stale()) or hindrance == LEADER_ONLY,
-            "hindrance": hindrance.text,
-            "hindrance_code": hindrance.code,
+            "accepting": (service.begun and not self._is_stale()) or blocker == LEADER_ONLY,
+            "hindrance": blocker.text,
+            "hindrance_code": blocker.code,
             "zxid": service.seen_zxid(),
         }
         if region := config.region_of(config.my_id or 0):
@@ -325,7 +325,7 @@ class MemberStatus:
             answer["observer_master_id"] = self._network.connector.learner_master
         return answer
 
-    def _hindrance(self) -> Reason:
+    def _blocker(self) -> Reason:
         """Return what keeps this server from serving reads and writes, or NO_REASON."""
         lifecycle, core = self._lifecycle, self._driver.core
         if lifecycle.disk_full:
@@ -341,12 +341,12 @@ class MemberStatus:
         if self._service.leads and not self._config.leader_serves:
             return stall if (stall := slow_disk(core)).code else LEADER_ONLY
         has_joined = self._service.begun and not self._is_read_only()
-        blocker = NO_REASON if has_joined else election_blocker(core)
+        election = NO_REASON if has_joined else election_blocker(core)
         rejection = self._network.election.port.rejection() if lifecycle.looking else ""
-        if rejection and blocker.code in ("", "nothing_to_join"):  # that member may have the data
+        if rejection and election.code in ("", "nothing_to_join"):  # that member may have the data
             return Reason("member_rejected", rejection)
-        if blocker.code:
-            return blocker
+        if election.code:
+            return election
         if lifecycle.conflict.reason.code and not is_long_election(lifecycle):
             return lifecycle.conflict.reason
         return slow_disk(core) if has_joined else why_not_joined(core, lifecycle, self._network)
