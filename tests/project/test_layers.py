@@ -28,6 +28,15 @@ LAYERS = (
 
 WITHIN = {
     "server": ("supervisor", "frontend peer storage admin", "child", "stacks"),
+    "server.frontend": (
+        "process", "ports", "serving", "reading other_frontends", "logins reporting", "writing",
+        "flow", "replica", "connections",
+    ),
+    "server.peer": ("process", "member standalone", "wire"),
+    "server.peer.member": (
+        "process", "reporting", "lifecycle", "coordination health", "network", "persistence roles",
+        "clients",
+    ),
     "ops": (
         "migration", "diagnosis restore apache sql container", "ensemble", "client", "local",
         "backup", "snapshots", "archive",
@@ -73,18 +82,19 @@ def imports() -> dict[str, set[str]]:
 
 
 def may_import(module: str, other: str) -> bool:
-    (_, package, inner, *_), (_, other_package, other_inner, *_) = (
-        f"{name}..".split(".") for name in (module, other)
-    )
-    if package != other_package:
+    """Compare two modules in the innermost package that has both."""
+    own, theirs = (f"{name}.".split(".")[1:] for name in (module, other))
+    shared = own[: next(at for at, name in enumerate(own) if name != theirs[at])]
+    inner, other_inner = own[len(shared)], theirs[len(shared)]
+    if not shared:
         order = ("__main__", *LAYERS, "")
-        return order.index(package) < order.index(other_package)
-    rows = [row.split() for row in WITHIN.get(package, ())]
+        return order.index(inner) < order.index(other_inner)
+    rows = [row.split() for row in WITHIN.get(".".join(shared), ())]
     depth, other_depth = (
         next((number for number, row in enumerate(rows) if name in row), len(rows))
         for name in (inner, other_inner)
     )
-    return depth < other_depth or inner == other_inner or depth == other_depth == len(rows)
+    return depth < other_depth or depth == other_depth == len(rows)
 
 
 def circles(imports: Mapping[str, set[str]]) -> list[set[str]]:
@@ -109,6 +119,12 @@ def test_imports_go_downwards(imports: dict[str, set[str]]) -> None:
     """A process never imports another one: they share messages, and what is below them."""
     pairs = [(module, name) for module, names in imports.items() for name in names]
     assert [pair for pair in pairs if not may_import(*pair)] == []
+
+
+@pytest.mark.parametrize("package", [name for name in WITHIN if name.startswith("server")])
+def test_each_subpackage_of_a_process_has_its_place(package: str) -> None:
+    folders = ROOT.joinpath(*package.split(".")).glob("*/__init__.py")
+    assert {path.parent.name for path in folders} <= set(" ".join(WITHIN[package]).split())
 
 
 def test_no_modules_import_each_other(imports: dict[str, set[str]]) -> None:
