@@ -120,7 +120,8 @@ BULKY_WRITES: Final = Bound(256, 2 * MIB)
 """Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
 AUDIT_EVENTS: Final = Bound(64, 64 * MIB)
 """The events that wait for an audit sink. Writes wait, but those in flight add their events. If the
-sink makes no progress, further events are dropped and counted, as are those of reads from half."""
+sink makes no progress, further events are dropped and counted. The events of reads are dropped
+when the queue is half full."""
 AUDIT_DEPARTED: Final = Bound(64, 32 * MIB)
 """The unanswered writes of closed connections, kept for the audit. The oldest are not audited."""
 

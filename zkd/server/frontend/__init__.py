@@ -5,22 +5,22 @@ sends writes to the peer, and applies the transactions that the peer sends back.
 
     tree on disk, as it is read here <= applied <= committed <= last transaction received
 
+Each entry imports only those below it:
+
     process.py           builds the parts, dispatches the messages of the bus, and ticks
-    grant.py             when clients may be answered; the board of applied zxids
+    ports/               from the port to a connection: listener, tls, tls_queue, acceptor
+    serving/             drives the parts below: handshake, words, pipeline, commits
     other_frontends.py   waiting for what the server's other front-ends have applied
-    connections/         from the port to a request: listener, tls, tls_queue, acceptor, handshake,
-                         words, pipeline. client.py has the connection that all parts refer to,
-                         and states.py its legal states
-    reading/             reads.py answers from replica.py, which has tree_view.py and cache.py;
-                         misses.py holds a connection while the disk is read for it;
-                         clickhouse.py has the virtual /keeper and filtered listings
-                         streams.py sends its long multiReads from a frozen_tree.py
-    writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;
-                         on a member also renewals.py (leases) and resumption.py (elections)
+    reading/             reads, with long_reads, streams, misses (the disk) and clickhouse
     logins/              auth packets and SASL; the renewal and the end of each login
-    flow/                limits: admission, rates, tenants, throttles, watches; intake.py and
-                         unread.py bound the memory of requests and of replies
-    reporting/           metrics, audit, traces, and the replies to queries
+    reporting/           request metrics, costs, traces, and the replies to queries
+    writing/             write_queue -> to_peer -> (peer) -> from_peer; audit; on a member also
+                         renewals (leases) and resumption (elections)
+    flow/                limits: admission, rates, tenants, throttles, watches, intake (memory)
+    replica/             the copy of the tree: replica, tree_view, frozen_tree, cache, packed
+    connections/         client, the connection that all parts refer to; its states and buffers
+    grant.py             when clients may be answered; the board of applied zxids
+    metrics.py           the metrics that all parts count; counters.py has those of each request
 
 A read:  ClientProtocol.data_received -> Pipeline.receive -> the cache, or Reads.run
 A write: Pipeline.receive -> WriteQueue.submit -> ToPeer; later FromPeer -> Commits.apply_ready

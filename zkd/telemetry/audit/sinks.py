@@ -3,6 +3,7 @@
 Each sink has a queue and a thread. The event of a change is never dropped while its sink makes
 progress: instead, the front-end asks `admits_write` before it forwards a write. A sink without
 progress is *stalled*. It delays no write, and loses the events that do not fit into its queue.
+A read cannot be delayed, so its event is dropped if the queue is at least half full.
 """
 
 from __future__ import annotations

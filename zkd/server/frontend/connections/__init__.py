@@ -1,1 +1,1 @@
-"""Client connections, from the listening port through the handshake to ordered requests."""
+"""One client's connection: its states, its frames and replies, and the output it has not read."""

@@ -1,1 +1,1 @@
-"""Flow control: the limits on what clients may send, and on what they leave unread."""
+"""Flow control: the limits on connections, and on what clients may send."""

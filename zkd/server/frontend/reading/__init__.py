@@ -1,1 +1,1 @@
-"""The requests that a front-end answers itself, and its replica of the tree."""
+"""The requests that a front-end answers itself, from its replica of the tree."""

@@ -1,1 +1,1 @@
-"""A front-end's metrics, audit events, traces and replies to queries."""
+"""A front-end's request metrics, costs, traces and replies to queries."""

@@ -1,1 +1,1 @@
-"""The path of a write: to the peer, back as a transaction, and on to its reply."""
+"""The path of a write: to the peer, back as a transaction, and into the audit log."""

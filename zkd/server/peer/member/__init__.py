@@ -1,18 +1,23 @@
 """The peer process of a member of an ensemble.
 
-The Zab core (`zkd/zab`) decides who leads and what is committed, and does no I/O. Around it are:
+The Zab core (`zkd/zab`) decides who leads and what is committed, and does no I/O. Around it are the
+parts of this map. Each entry imports only those below it:
 
-    process      creates the parts, and routes bus messages and the core's outputs to them
-    driver       feeds inputs to the core, and executes its outputs
-    lifecycle    begins and ends cores, and switches roles; with progress_file
-    disk         executes the core's writes through the storage process; with loading and replayed
-    flow         slows down or disconnects other servers, to bound the memory
-    network      executes its outputs for other servers: links, connector, ports, transfers
-    service      runs the role (leader, learner, read_only), and delivers commits to front-ends
-    sessions     tracks the owners of sessions; with claims and local_clients
-    status       answers operators; with hindrances, extent, joining, lag and metrics
-    rooms        tells the leader how far the tree may grow on each member
-    clickhouse   decides whether ClickHouse Keeper's operations are offered
+    process         creates the parts, and routes bus messages and the core's outputs to them
+    reporting/      answers operators: status, joining, lag
+    lifecycle       begins and ends cores, and switches roles
+    coordination/   what members agree on outside Zab: leader_move, succession, headroom, clickhouse
+    health/         what keeps a member from serving: blockers, extent, divergence
+    network/        executes the core's outputs for other servers: network, links, connector, ports,
+                    transfers; flow bounds their memory, and questions relays operators' queries
+    persistence/    executes the core's writes: disk and loading for the log and the tree;
+                    configurations, identity_file and progress_file for the files in dataDir
+    roles/          leader, learner, read_only; resumption carries sessions into the next role
+    clients/        service runs the role and delivers commits to front-ends, with pacing and
+                    replayed; sessions and local_clients track the owners of sessions
+    driver          feeds inputs to the core, and executes its outputs
+    metrics         counts elections, proposals, commits and synchronizations
+    settings        derives the settings of the core and the ports from the configuration
 
 Proposals and ACKs are written to their sockets before the server's own storage gets them, because
 the way over the network is longer.
