@@ -161,12 +161,8 @@ spec:
               memory: 1Gi
       containers:
         - name: zkd
-          # Pod 0 is server 1. During a rollback to the chart of release 1.2.0, start.py is missing.
-          command:
-            - sh
-            - -c
-            - '[ -e /scripts/start.py ] && exec python3 -u /scripts/start.py "$@"; exec "$@"'
-            - sh
+          # Pod 0 is server 1.
+          command: [python3, -u, /scripts/start.py]
           args: [zkd, container, run, --id-from-hostname]
           image: "localhost/zkd:1.3.0"
           imagePullPolicy: IfNotPresent
@@ -402,9 +398,11 @@ data:
             return any(DATA.glob("*.db"))
 
 
-    def await_answers(*, with_data: int, or_all_empty: bool) -> bool:
-        """Ask the other members until `with_data` of them have data, or optionally until all are empty.
-        Returns whether all are empty."""
+    def is_new_ensemble(size: int) -> bool:
+        """For the empty pod 0: wait for the others' answers, and return whether all are empty too."""
+        if size == 1:
+            return True
+        print("this volume is empty; waiting until one member has data, or all are empty")
         from members import DATA as HAS_DATA  # slow to import, and only an empty pod needs it
         from members import EMPTY, answers
 
@@ -414,26 +412,11 @@ data:
                 if others != before:
                     print("; ".join(f"pod {pod} {answer}" for pod, answer in others.items()))
                 before = others
-                if list(others.values()).count(HAS_DATA) >= with_data:
+                if HAS_DATA in others.values():
                     return False
-                if or_all_empty and set(others.values()) == {EMPTY}:
+                if set(others.values()) == {EMPTY}:
                     return True
         raise AssertionError("the answers have no end")
-
-
-    def is_new_ensemble(size: int) -> bool:
-        """For the empty pod 0: wait for the others' answers, and return whether all are empty too."""
-        if size == 1:
-            return True
-        print("this volume is empty; waiting until one member has data, or all are empty")
-        return await_answers(with_data=1, or_all_empty=True)
-
-
-    def is_told_to_join(environ: Mapping[str, str]) -> bool:
-        """False with an image of release 1.2.0, and in a pod of its chart during an upgrade."""
-        from zkd.config import keys
-
-        return bool(keys.find(JOIN)) and f"{JOIN}=true" in environ.get("ZOO_CFG_EXTRA", "").split()
 
 
     def require_access(paths: Iterable[Path], mode: int) -> None:
@@ -507,13 +490,7 @@ data:
 
     def fill(pod: str, me: int, size: int, environ: Mapping[str, str]) -> None:
         """Restore into an empty volume if that is due, and return when its server can do no harm."""
-        if size > 1 and not is_told_to_join(environ):
-            print(
-                f"this volume is empty, and its server lacks {JOIN}, so it waits until a majority has "
-                "data. A new ensemble requires an image that is as new as the chart"
-            )
-            await_answers(with_data=size // 2 + 1, or_all_empty=False)
-        elif me == 0 and "RESTORE_AT" in environ:
+        if me == 0 and "RESTORE_AT" in environ:
             print(environ.get("STORE", ""))
             if is_new_ensemble(size):
                 restore(pod, environ, is_alone=size == 1)

@@ -153,18 +153,6 @@ def test_no_ensemble_is_founded_without_the_backup_that_was_asked_for(founds):
         founds("*ee", RESTORE_FROM="bucket/old")
 
 
-@pytest.mark.parametrize("lacks", ["the key in its pod", "the key in its image"])
-def test_a_server_that_cannot_be_told_to_join_waits_for_a_majority(start, monkeypatch, lacks):
-    environ = {"ZOO_CFG_EXTRA": "frontends=1"} if "pod" in lacks else {}
-    if "image" in lacks:
-        monkeypatch.setattr("zkd.config.keys.find", lambda _: None)
-    for pods in ("*ee", "d*e", "ds*", "dd*es"):
-        with pytest.raises(Waits):
-            start(pods, **environ)
-    for pods in ("*", "d*d", "dd*ds"):
-        assert start(pods, **environ) == []
-
-
 @pytest.mark.parametrize("history", [{"epochs": (1, 1)}, {"epochs": (0, 0), "rows": [(1, b"a")]}])
 def test_a_volume_is_empty_until_its_server_has_synchronized_or_written(founds, tmp_path, history):
     write_log(tmp_path, epochs=(1, 0))

@@ -16,7 +16,7 @@ from tests.harness.releases import lacks_history
 from tests.project.installs.chart import CHART, EVERYTHING, IMAGE, helm, manifest, rendered
 from tests.project.installs.kubelet import MANIFEST
 from tests.project.installs.run import ROOT
-from zkd.config import keys
+from zkd.config import keys, load
 from zkd.ops.container import files, variables
 
 pytestmark = [
@@ -143,10 +143,10 @@ def test_volume_permissions_gives_another_users_files_to_the_server(tmp_path: Pa
 
 
 @pytest.mark.skipif(lacks_history(), reason="needs the git history")
-def test_the_values_of_1_2_0_suffice(tmp_path: Path) -> None:
+def test_the_values_of_the_last_release_suffice(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` takes even the defaults from the earlier chart."""
     chart = shutil.copytree(CHART, tmp_path / "zkd")
-    file = f"{RELEASES['1.2.0']}:{CHART.relative_to(ROOT)}/values.yaml"
+    file = f"{[*RELEASES.values()][-1]}:{CHART.relative_to(ROOT)}/values.yaml"
     (chart / "values.yaml").write_bytes(subprocess.check_output(["git", "show", file], cwd=ROOT))
     assert rendered(EVERYTHING, chart=chart) == rendered(EVERYTHING)
 
@@ -156,9 +156,13 @@ def test_a_converted_member_is_not_ready_while_java_has_its_old_address() -> Non
     assert container["readinessProbe"]["initialDelaySeconds"] > 30
 
 
-def test_a_single_member_with_tls_keeps_its_port_without_tls() -> None:
+def test_a_single_member_with_tls_keeps_its_port_without_tls(tmp_path: Path) -> None:
     values = {"replicaCount": 1, "tls": EVERYTHING["tls"]}
-    assert settings_of(pod_of(values)["containers"][0])["clientPort"] == "2181"
+    settings = settings_of(pod_of(values)["containers"][0])
+    (tmp_path / "myid").write_text("1")
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}")
+    config = load(tmp_path / "zoo.cfg", settings | {"dataDir": str(tmp_path)})
+    assert (config.listen_port, config.secure_listen_port) == (2181, 3181)
 
 
 @pytest.mark.parametrize("text", ["", "../../../alerts.yaml"])

@@ -104,14 +104,14 @@ def test_kubernetes_takes_the_manifest_under_its_strictest_rules_for_pods(run: R
 
 
 @pytest.mark.skipif(lacks_history(), reason="needs the git history")
-def test_the_manifest_can_be_applied_over_that_of_1_1_0(run: Run) -> None:
-    file = f"{RELEASES['1.1.0']}:{MANIFEST.relative_to(ROOT)}"
+def test_the_manifest_can_be_applied_over_the_last_release(run: Run) -> None:
+    file = f"{[*RELEASES.values()][-1]}:{MANIFEST.relative_to(ROOT)}"
     old = subprocess.check_output(["git", "show", file], cwd=ROOT, text=True)
     assert run("kubectl", "create", "namespace", "old").returncode == 0
     services = ("kubectl", "get", "services", "--namespace=old", "-o=jsonpath={.items[*].spec}")
     apply(run, old, "--namespace=old")
     before = run(*services).stdout
-    assert apply(run, MANIFEST.read_text(), "--namespace=old").count(" created\n") == 1
+    assert " created\n" not in apply(run, MANIFEST.read_text(), "--namespace=old")
     assert run(*services).stdout == before != ""
 
 

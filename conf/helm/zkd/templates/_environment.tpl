@@ -27,10 +27,6 @@ metricsProvider.className: prometheus
 metricsProvider.httpPort: {{ .Values.metrics.containerPort }}
 {{- end }}
 {{- if .Values.tls.client.enabled }}
-{{- if not .Values.service.disableBaseClientPort }}
-# With a secureClientPort, a single member of release 1.2.0 ignores the port in its server line.
-clientPort: 2181
-{{- end }}
 secureClientPort: 3181
 ssl.keyStore.location: /credentials/tls-client.pem
 ssl.clientAuth: {{ .Values.tls.client.auth }}

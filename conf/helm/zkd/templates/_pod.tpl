@@ -90,12 +90,8 @@ spec:
       resources: {{- toYaml $resources | nindent 8 }}
   containers:
     - name: zkd
-      # Pod 0 is server 1. During a rollback to the chart of release 1.2.0, start.py is missing.
-      command:
-        - sh
-        - -c
-        - '[ -e /scripts/start.py ] && exec python3 -u /scripts/start.py "$@"; exec "$@"'
-        - sh
+      # Pod 0 is server 1.
+      command: [python3, -u, /scripts/start.py]
       args: [zkd, container, run, --id-from-hostname]
       {{- include "zkd.container" . | nindent 6 }}
       env:
