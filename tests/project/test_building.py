@@ -40,8 +40,9 @@ def test_what_builds_zkd_is_fixed_to_the_versions_that_the_tests_run_with() -> N
 
 
 def test_the_login_plugins_have_the_version_by_which_make_dist_finds_them() -> None:
-    projects = (tomllib.loads(file.read_text()) for file in ROOT.glob("plugins/*/pyproject.toml"))
+    projects = [tomllib.loads(file.read_text()) for file in ROOT.glob("plugins/*/pyproject.toml")]
     assert {project["project"]["version"] for project in projects} == {__version__}
+    assert all(f"zkd-server>={__version__}" in one["project"]["dependencies"] for one in projects)
 
 
 def test_a_plugin_is_in_the_wheel_unless_it_is_a_package_of_its_own() -> None:

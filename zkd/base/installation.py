@@ -18,8 +18,6 @@ from zkd import COMPILED, __version__
 
 DISTRIBUTION = "zkd-server"
 """The name of zkd for pip. Another project has the name `zkd` on PyPI."""
-FORMER_DISTRIBUTION = "zkd"
-"""The name of zkd for pip in version 0.1."""
 
 PACKAGE = Path(__file__).parents[1]
 

@@ -21,7 +21,7 @@ from zkd.storage.apache.log_file import FOLDER
 @click.command()
 @click.argument("into", metavar="DATADIR", type=options.FILE)
 @click.argument("into_log", metavar="[DATALOGDIR]", required=False, type=options.FILE)
-@options.server(argument=False, old=["--config"])
+@options.server(argument=False)
 @click.option(
     "--snapshot", type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="Export this snapshot instead of a server.",

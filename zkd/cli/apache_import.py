@@ -33,7 +33,7 @@ _DIGEST = {
 @click.command(name="import")
 @click.argument("source", metavar="DATADIR", type=options.FILE)
 @click.argument("source_log", metavar="[DATALOGDIR]", required=False, type=options.FILE)
-@options.server(argument=False, old=["--config"])
+@options.server(argument=False)
 @options.replace()
 @options.accept_log_end(
     "If the log is missing, damaged or truncated, import as much as can be read."

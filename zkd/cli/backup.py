@@ -88,8 +88,8 @@ _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots",
 @click.option(
     "--follow", is_flag=True, help="Keep running, and send new transactions every second."
 )
-@options.option(
-    "--new-snapshot", "snapshot", old=["--snapshot"], is_flag=True,
+@click.option(
+    "--new-snapshot", "snapshot", is_flag=True,
     help="Send a new snapshot, even if none is due.",
 )  # fmt: skip
 @click.option("--start-over", is_flag=True, help="Accept a destination that has been emptied.")

@@ -61,8 +61,8 @@ def _table(report: dict[str, Any]) -> Table:
 @options.server(options.SESSION_S)
 @click.option("--workload", type=click.Choice(WORKLOADS), default="get", show_default=True)
 @click.option("--conns", default=8, show_default=True, help="Sessions.", type=click.IntRange(1))
-@options.option(
-    "--outstanding", "depth", old=["--depth"], default=1, show_default=True,
+@click.option(
+    "--outstanding", "depth", default=1, show_default=True,
     type=click.IntRange(1), help="Outstanding requests per connection.",
 )  # fmt: skip
 @click.option(
@@ -73,8 +73,8 @@ def _table(report: dict[str, Any]) -> Table:
     "--keys", default=1000, show_default=True, help="Number of znodes to read and write.",
     type=click.IntRange(1),
 )  # fmt: skip
-@options.option(
-    "--duration", "seconds", old=["--seconds"], type=options.DURATION, default="5s",
+@click.option(
+    "--duration", "seconds", type=options.DURATION, default="5s",
     show_default=True, help="How long to measure.",
 )  # fmt: skip
 @click.option(
@@ -84,9 +84,7 @@ def _table(report: dict[str, Any]) -> Table:
 @click.option(
     "--reads", default=0.9, show_default=True, help="Fraction of reads in the mixed workload."
 )
-@options.path(
-    "Create the znodes under this path.", name="root", old=["--root"], default="/zkd-bench"
-)
+@options.path("Create the znodes under this path.", name="root", default="/zkd-bench")
 @click.option("--keep", is_flag=True, help="Keep the znodes afterwards.")
 @options.as_json()
 def bench(target: Target, as_json: bool, **choices: Any) -> None:

@@ -14,7 +14,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from difflib import get_close_matches
-from pathlib import Path
 
 import click
 from click.shell_completion import CompletionItem
@@ -54,7 +53,6 @@ TABLE = {
     "requests": Subcommand("requests", "Show a server's recent requests."),
     "log": Subcommand("log", "Inspect a transaction log."),
     "history": Subcommand("history", "List who changed a znode, and when."),
-    "history callers": Subcommand("history", "Answer a `zkd history` query from another member."),
     "show": Subcommand("past_trees", "Show a znode as it was at a point in time."),
     "diff": Subcommand("past_trees", "Compare the tree at two points in time."),
     "sql": Subcommand("sql", "Query znodes, sessions and history with SQL."),
@@ -98,7 +96,7 @@ GROUPS = {
     "About zkd": ("version", "help"),
 }  # fmt: skip
 """The sections of `zkd --help`. A name of two words follows its first word."""
-PLUMBING = frozenset({"reload", "history callers"})
+PLUMBING = frozenset({"reload"})
 """The commands that only programs run. Help and completion leave them out."""
 _WITH_SUBCOMMANDS = (
     "config", "container", "doctor", "ensemble", "leader", "log", "subtree", "tls", "users",
@@ -160,10 +158,9 @@ class Subcommands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """`zkd snapshot dump` is a command of its own. But `zkd snapshot CONFIG` is older, and a
-        CONFIG may have that name."""
+        """`zkd snapshot dump` is a command of its own, although `zkd snapshot` is no group."""
         name = " ".join(args[:2])
-        if len(args) > 1 and name in TABLE and not _is_configuration(Path(args[1])):
+        if len(args) > 1 and name in TABLE:
             return name, self.get_command(ctx, name), args[2:]
         if not ctx.resilient_parsing and not args[0].startswith("-"):
             if args[0].lower() in HINTS:
@@ -205,14 +202,6 @@ def _similar(word: str, names: Iterable[str]) -> list[str]:
 def _no_such_command(word: str, similar: list[str]) -> str:
     hint = f" Did you mean {' or '.join(map(repr, similar))}?" if similar else ""
     return f"No such command {word!r}.{hint}"
-
-
-def _is_configuration(path: Path) -> bool:
-    if not path.is_file():
-        return False
-    from zkd.ops.local.server_files import is_configuration
-
-    return is_configuration(path)
 
 
 def _show_version(context: click.Context, _: click.Parameter, wanted: bool) -> None:
@@ -315,6 +304,5 @@ def _invoke(arguments: Sequence[str]) -> None:
 def _name_in(arguments: Sequence[str]) -> str:
     """Return the name of the command, of one or two words, without importing the command."""
     first, second = [*arguments, "", ""][:2]
-    if f"{first} {second}" in TABLE:
-        return first if _is_configuration(Path(second)) else f"{first} {second}"
-    return f"{first} {second}" if first in _WITH_SUBCOMMANDS and second.isalpha() else first
+    both = f"{first} {second}"
+    return both if both in TABLE or (first in _WITH_SUBCOMMANDS and second.isalpha()) else first

@@ -54,8 +54,8 @@ def prepare(id_from_hostname: bool, as_json: bool) -> None:
 
 
 @container.command()
-@options.option(
-    "--liveness", "live", old=["--live"], is_flag=True,
+@click.option(
+    "--liveness", "live", is_flag=True,
     help="Check only that the server is running, even without a quorum.",
 )  # fmt: skip
 @options.as_json()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from contextlib import closing
@@ -10,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from zkd.base.errors import OperatorError, Reason
+from zkd.base.errors import Reason
 from zkd.base.escape import printable
 from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 from zkd.cli import options, terminal
@@ -20,7 +19,6 @@ from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import Moment, time_text
 from zkd.ops.archive.timeline import ZxidSpan
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.local.authors import with_authors
 from zkd.ops.reasons import reason_fields
 
@@ -46,7 +44,7 @@ class _Operation(click.Choice):  # type: ignore[type-arg]
 
 @click.command()
 @click.argument("path", type=options.ZNODE)
-@options.server(data=False)
+@options.server()
 @options.from_backup()
 @options.recursive()
 @options.since()
@@ -57,9 +55,6 @@ class _Operation(click.Choice):  # type: ignore[type-arg]
 )  # fmt: skip
 @options.session()
 @options.last()
-@click.option(
-    "--ask", metavar="COMMAND", help="Command that queries another member; overrides history.ask."
-)
 @options.with_data("Also show the data that was written.")
 @options.as_json("Print one JSON object per change.")
 def history(
@@ -72,7 +67,6 @@ def history(
     operations: Sequence[str],
     session: int | None,
     last: int | None,
-    ask: str | None,
     with_data: bool,
     as_json: bool,
 ) -> None:
@@ -97,8 +91,6 @@ def history(
             entries = deque(entries, last)
         if config is not None and not from_backup:
             entries = with_authors(entries, config)
-        if config is not None and (command := ask or config.history_ask):
-            entries = with_callers(entries, config, command, terminal.tell)
         count = 0
         unknown: Counter[str] = Counter()
         with closing(_Table(with_data)) as table:
@@ -120,36 +112,16 @@ def history(
         terminal.tell(remark)
 
 
-@click.command()
-@options.server()
-def callers(target: Target) -> None:
-    """Print which clients sent the zxids on standard input, one per line.
-
-    `zkd history` runs this command on other members through history.ask.
-    """
-    try:
-        zxids = [int(line, 16) for line in sys.stdin if line.strip()]
-    except ValueError:
-        raise OperatorError(
-            "a line is not a zxid", "standard input", "write one zxid (0x...) per line"
-        ) from None
-    with target.history() as history:
-        for caller in set(history.callers(zxids)):
-            options.print_json(caller)
-
-
 def as_object(change: HistoryEntry, with_data: bool) -> dict[str, Any]:
     """Return a change as an object for JSON."""
     caller = change.caller
     shown = {
         "time": time_text(change.time_ms),
         "zxid": hex(change.zxid),
-        "op": change.op,
         "operation": change.op,
         "cause": change.cause or None,
         "path": change.path,
         "version": change.version,
-        "bytes": change.size,
         "data_bytes": change.size,
         "session": hex(change.session),
         "address": caller and caller.address,

@@ -16,7 +16,7 @@ from zkd.cli import terminal
 READ_ONLY: Final = frozenset({
     "backup list", "backup verify", "check", "config check", "config keys", "config sample",
     "container health", "diff", "doctor", "doctor all", "doctor digest", "doctor files", "du",
-    "ensemble", "ensemble status", "help", "history", "history callers", "locks", "log dump",
+    "ensemble", "ensemble status", "help", "history", "locks", "log dump",
     "log stats", "plugins", "requests", "sessions", "show", "snapshot compare", "snapshot dump",
     "sql", "status", "subtree export", "tenants", "timeline", "tls check", "top", "users list",
     "version",
@@ -33,7 +33,7 @@ _STATE: Final = {
     "subtree import": "the znodes that were written remain; repeat the command to finish",
     "import": f"the server {_OLD_OR_NEW}",
     "restore": f"a stopped server {_OLD_OR_NEW}; a running server keeps the writes so far, so "
-    "repeat the command with a zxid or a time, not an age or --undo",
+    "repeat the command with a zxid or a time, not an age",
     "undo": "nothing is written before the confirmation; later writes remain, so finish with "
     "--action or --at, and the action or the zxid of the plan",
     "migrate": "a switch may have left the server stopped; repeat the command to finish",

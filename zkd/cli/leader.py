@@ -22,7 +22,6 @@ def leader() -> None:
 @options.wait(
     "How long to wait for the new leader.",
     default="10s",
-    old=["-t", "--timeout"],
     type=options.DURATION_OR_0,
 )
 @options.as_json()

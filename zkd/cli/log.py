@@ -42,8 +42,8 @@ class FaultPrinter:
 
 
 _which_transactions: Final = options.together(
-    options.since(old=["--from"]),
-    options.until(old=["--to"]),
+    options.since(),
+    options.until(),
     options.path("Only transactions that change this znode or a znode below it."),
     options.session(),
 )
@@ -55,7 +55,7 @@ def log() -> None:
 
 
 @log.command()
-@options.server(data=False)
+@options.server()
 @_which_transactions
 @options.last()
 @options.with_data("Also show the data that was written.")

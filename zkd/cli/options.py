@@ -1,7 +1,7 @@
 """The options that commands share, their types, and the output of --json.
 
 An option has the same meaning in every command, so any option that two commands use is defined
-here. Spellings from earlier releases remain valid but are hidden; see `option`.
+here.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from copy import copy
 from dataclasses import asdict
 from functools import wraps
 from pathlib import Path
@@ -221,34 +220,9 @@ class Group(click.Group):
             formatter.write_dl(rows)
 
 
-class Option(click.Option):
-    """An option that also accepts the spellings `old`, which help and messages do not show."""
-
-    def __init__(self, names: Sequence[str], old: Sequence[str] = (), **attributes: Any) -> None:
-        super().__init__(names, **attributes)
-        self.visible, self.old = self.opts, old
-        self.opts = [*self.visible, *old]
-
-    def _shown(self) -> click.Option:
-        shown = copy(self)
-        shown.opts = self.visible
-        return shown
-
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        return click.Option.get_help_record(self._shown(), ctx)
-
-    def get_error_hint(self, ctx: click.Context | None) -> str:
-        return " / ".join(f"'{name}'" for name in self.visible)
-
-
-def option(*names: str, old: Sequence[str] = (), **attributes: Any) -> Decorator:
-    """`click.option` with hidden aliases: `old` are the option's spellings in earlier releases."""
-    return click.option(*names, cls=Option, old=old, **attributes)
-
-
 class Shared:
     """An option of several commands; calling it gives the decorator. A command may word the help
-    for its own case, and set `name` (of its parameter), `old`, `default` and `required`."""
+    for its own case, and set `name` (of its parameter), `default` and `required`."""
 
     def __init__(self, *spellings: str, **attributes: Any) -> None:
         self._spellings, self._attributes = spellings, attributes
@@ -256,7 +230,7 @@ class Shared:
     def __call__(self, text: str | None = None, **own: Any) -> Decorator:
         attributes = self._attributes | own | ({"help": text} if text else {})
         names = [*self._spellings, *filter(None, [attributes.pop("name", None)])]
-        return option(*names, show_default="default" in attributes, **attributes)
+        return click.option(*names, show_default="default" in attributes, **attributes)
 
 
 def _flag(*spellings: str, text: str | None = None, **attributes: Any) -> Shared:
@@ -282,7 +256,7 @@ members: Final = Shared(
 plan: Final = _flag("--plan", text="Show what would be done; change nothing.")
 yes: Final = _flag("-y", "--yes", text="Do not ask for confirmation.")
 recursive: Final = _flag("-R", "--recursive", text="Include the znodes below PATH.")
-with_data: Final = _flag("--with-data", old=["--data"], text="Also show the data.")
+with_data: Final = _flag("--with-data", text="Also show the data.")
 from_backup: Final = _flag("--from-backup", text="Read the server's backup instead of its history.")
 keep_sessions: Final = _flag(
     "--keep-sessions", text="Keep the sessions that are stored in the data."
@@ -347,33 +321,35 @@ _server: Final = Shared(
     "-s", "--server", name="servers", metavar="SERVER",
     help="The server: HOST:PORT[,...], its CONFIG, or its data directory.",
 )  # fmt: skip
-_data: Final = option("--data", type=FILE, metavar="DIR", help="The server's dataDir.")
-_log_dir_and_profile: Final = together(
-    option("--log-dir", type=FILE, metavar="DIR", help="The server's dataLogDir, if separate."),
-    option(
+_files_and_profile: Final = together(
+    click.option("--data", type=FILE, metavar="DIR", help="The server's dataDir."),
+    click.option(
+        "--log-dir", type=FILE, metavar="DIR", help="The server's dataLogDir, if separate."
+    ),
+    click.option(
         "--profile", type=_ANY_FILE, metavar="FILE",
         help=f"File with the servers, certificates and credentials. [default: ${VARIABLE}]",
     ),
 )  # fmt: skip
 _tls_and_login: Final = together(
-    option(
+    click.option(
         "--ca", type=_ANY_FILE, metavar="FILE",
         help="Use TLS, and trust the CA certificate in this PEM file.",
     ),
-    option(
+    click.option(
         "--cert", type=_ANY_FILE, metavar="FILE",
         help="Use TLS, with the client key and certificate in this PEM file.",
     ),
-    option(
+    click.option(
         NO_CHECK, "any_host", is_flag=True,
         help="Accept a certificate that was issued for another host.",
     ),
-    option(
+    click.option(
         "-a", "--auth", multiple=True, metavar="SCHEME:CREDENTIAL",
         help="Authenticate; may be repeated. digest:USER, sasl:USER and ldap:USER prompt for the "
         "password, and oidc: for the token.",
     ),
-    option(
+    click.option(
         "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
         metavar="FILE",
         help="Read the password for --auth from the first line of this file instead of "
@@ -387,19 +363,13 @@ SESSION_S: Final = 30.0
 
 
 def server(
-    connects: float | None = None,
-    *,
-    argument: bool = True,
-    data: bool = True,
-    new_data: bool = False,
-    old: Sequence[str] = (),
+    connects: float | None = None, *, argument: bool = True, new_data: bool = False
 ) -> Decorator:
     """The argument and the options that name a server. The command gets them as `target`.
 
     `connects`: the default of --timeout, for a command that uses the client port; it adds the
     options for TLS and logins. `argument`: False if the command's own arguments leave no place for
-    SERVER. `data`: False if --data is a released flag of the command. `old`: aliases of --server.
-    `new_data`: --data is the directory of a new server, and --server names other servers.
+    SERVER. `new_data`: --data is the directory of a new server, and --server names other servers.
     """
 
     def decorate(command: Command) -> Command:
@@ -411,9 +381,8 @@ def server(
         declared = [click.argument("server", required=False)] if argument else []
         return together(
             *declared,
-            _server(old=old),
-            *[_data] * data,
-            _log_dir_and_profile,
+            _server(),
+            _files_and_profile,
             *([timeout(default=f"{connects:g}s"), _tls_and_login] if connects else []),
         )(with_target)
 

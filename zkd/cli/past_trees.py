@@ -99,7 +99,7 @@ def show(
 @click.argument("a", metavar="A", type=options.MOMENT)
 @click.argument("b", metavar="B", type=options.MOMENT)
 @click.argument("path", default="/", type=options.ZNODE)
-@options.server(data=False)
+@options.server()
 @options.from_backup()
 @options.timeline()
 @options.with_data("Also show the lines of data that differ, or the words of long lines.")

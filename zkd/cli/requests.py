@@ -13,7 +13,7 @@ _TITLES = ("Time", "Client", "Session", "Op", "Path", "Bytes", "Together", "ms",
 
 @click.command()
 @options.server()
-@options.last("Number of requests to show.", default=50, old=["--count"])
+@options.last("Number of requests to show.", default=50)
 @options.session()
 @options.path("Only requests at or below this path, including older writes.")
 @options.as_json()

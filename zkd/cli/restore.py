@@ -1,9 +1,8 @@
 """`zkd restore`: restore the tree from a snapshot, a backup or the server's own history.
 
-The options select one of four kinds of restore. zkd/ops/restore does the work.
+The options select one of three kinds of restore. zkd/ops/restore does the work.
 
     --path or --live    _restore_running    transactions on a running server
-    --path with --undo  _undo_change        as `zkd undo PATH --yes`
     --undo              _undo_replace       moves back the files that --replace moved aside
     otherwise           _restore_stopped    new files for a stopped server
 """
@@ -37,7 +36,6 @@ from zkd.cli.restore_live import (
     show_plan,
     warn,
 )
-from zkd.cli.undo_action import ActionUndo
 from zkd.config import Config
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
@@ -61,8 +59,6 @@ class RestoreArguments:
     """The first argument: SOURCE, or SERVER if SOURCE is omitted (see `without_source`)."""
     target: Target
     at: Moment | None
-    to_zxid: Moment | None
-    to_time: Moment | None
     before: Moment | None
     timeline: str | None
     from_backup: bool
@@ -81,10 +77,9 @@ class RestoreArguments:
     as_json: bool
 
     @property
-    def moments(self) -> list[Moment]:
-        """The points in time that the options specify."""
-        moments = self.at, self.to_zxid, self.to_time, self.before
-        return [moment for moment in moments if moment is not None]
+    def moment(self) -> Moment | None:
+        """The point in time that the options specify."""
+        return self.at or self.before
 
     @property
     def is_online(self) -> bool:
@@ -119,7 +114,7 @@ class RestoreArguments:
         """Raise UsageError for options that conflict in every kind of restore."""
         if self.keep_log + self.replace + self.undoes > 1:
             raise click.UsageError("specify only one of --keep-log, --replace and --undo")
-        if len(self.moments) > 1:
+        if self.at and self.before:
             raise click.UsageError("specify only one point in time, with --at or --before")
         if self.is_online and (self.keep_log or self.replace):
             raise click.UsageError(
@@ -149,8 +144,6 @@ class RestoreArguments:
 @click.argument("given", metavar="[SOURCE]", required=False, type=options.FILE)
 @options.server()
 @options.at()
-@click.option("--to-zxid", type=options.ZXID, hidden=True)
-@click.option("--to-time", type=options.TIME, hidden=True)
 @options.before()
 @options.timeline()
 @options.from_backup("Restore from the backup that is configured in CONFIG.")
@@ -175,8 +168,7 @@ class RestoreArguments:
     "--undo",
     "undoes",
     is_flag=True,
-    help="With --path: like `zkd undo PATH --yes`. Otherwise put back the "
-    "data that the last --replace moved aside, or the data in SOURCE.",
+    help="Put back the data that the last --replace moved aside, or the data in SOURCE.",
 )
 @click.option(
     "--above-zxid",
@@ -227,12 +219,7 @@ def restore(**values: Any) -> None:
     args = RestoreArguments(**values)
     with _hinting_at_path(args):
         args.check()
-        if not args.undoes:
-            _restore_source(args)
-        elif args.path is None:
-            _undo_replace(args)
-        else:
-            _undo_change(args)
+        (_undo_replace if args.undoes else _restore_source)(args)
 
 
 @contextmanager
@@ -244,7 +231,7 @@ def _hinting_at_path(args: RestoreArguments) -> Iterator[None]:
     if znode is None or args.path or args.replace or args.keep_log:
         yield
         return
-    path, when = shlex.quote(znode), " --at TIME" * bool(args.moments)
+    path, when = shlex.quote(znode), " --at TIME" * bool(args.moment)
     hint = f"if {path} is a znode, run `zkd undo {path}{when}`, or specify it as --path {path}"
     try:
         yield
@@ -265,18 +252,17 @@ def _may_be_znode(argument: str) -> bool:
 
 def _restore_source(args: RestoreArguments) -> None:
     """Find the source and the server, and restore the server or print the plan."""
-    given, is_archive = args.given, bool(args.moments or args.from_backup)
+    given, is_archive = args.given, bool(args.moment or args.from_backup)
     if given is not None and not (args.target.given or args.target.data):
         is_address = is_archive and ":" in str(given) and not given.exists()
         if is_address or is_configuration(given):
             args = args.without_source()
-    moment = next(iter(args.moments), None)
-    source = RestoreSource(args.given, args.from_backup, moment, args.timeline)
+    source = RestoreSource(args.given, args.from_backup, args.moment, args.timeline)
     if args.given is None and not is_archive:
         raise click.UsageError(
             "specify a snapshot, a backup, or a point in time in the server's history"
         )
-    if source.snapshot and args.moments:
+    if source.snapshot and args.moment:
         raise click.UsageError(
             "a snapshot contains only one point in time: specify a backup, or omit SOURCE"
         )
@@ -304,24 +290,13 @@ def _restore_running(args: RestoreArguments, server: Config, source: RestoreSour
 
 def _server_of_undo(args: RestoreArguments) -> RestoreArguments:
     """Take a single argument of --undo as SERVER, unless it can be a replaced-* directory."""
-    if args.given is None or (not args.path and args.given.is_dir()):
+    if args.given is None or args.given.is_dir():
         return args
     if args.target.given is not None:
         return args
     if args.target.data is not None:
         raise click.UsageError("specify either SERVER or --data, not both")
     return args.without_source()
-
-
-def _undo_change(args: RestoreArguments) -> None:
-    args = _server_of_undo(args)
-    if args.given or args.moments or args.from_backup or args.timeline or args.only_missing:
-        raise click.UsageError(
-            "--path with --undo finds the point in time in the server's history: omit SOURCE, "
-            "--at, --before, --from-backup, --timeline and --only-missing"
-        )
-    request = args.request(args.target.files)
-    ActionUndo(request, plan=args.plan, yes=True, as_json=args.as_json).run(None)
 
 
 def _plan_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
@@ -363,10 +338,10 @@ def _restore_stopped(args: RestoreArguments, server: Config, source: RestoreSour
 
 
 def _undo_replace(args: RestoreArguments) -> None:
-    if args.moments or args.is_online or args.plan or args.from_backup:
+    if args.moment or args.is_online or args.plan or args.from_backup:
         raise click.UsageError(
-            "without --path, --undo puts back a stopped server's files: omit the other restore "
-            "options"
+            "--undo puts back a stopped server's files: omit the other restore options, or use "
+            "`zkd undo PATH` to undo a change of a znode"
         )
     args = _server_of_undo(args)
     server = args.target.files_to_alter

@@ -41,7 +41,8 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
-@options.server(options.SESSION_S, argument=False, old=["-server"])
+@options.server(options.SESSION_S, argument=False)
+@click.option("-server", hidden=True)
 @click.option("-timeout", "timeout_ms", type=click.IntRange(min=1), hidden=True)
 @click.option("-waitforconnection", "_wait", is_flag=True, hidden=True, expose_value=False)
 @click.option("-client-configuration", "java_file", type=options.FILE, hidden=True)

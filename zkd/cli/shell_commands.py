@@ -296,7 +296,7 @@ def whoami(shell: Surroundings, a: Arguments) -> None:
     _answer(shell, {"identities": rows}, "Auth scheme: User", *lines)
 
 
-@command("why", "operation path [--as scheme:id ...]", "", ("-as", "as"), arguments=2,
+@command("why", "operation path [--as scheme:id ...]", "", ("-as",), arguments=2,
          most=WHY_WORDS_MAX, reads=True)  # fmt: skip
 def why(shell: Surroundings, a: Arguments) -> None:
     """Explain whether the ACLs allow an operation, such as get, set, create or delete; --as: for

@@ -68,11 +68,8 @@ def snapshot(
     --scheduled, an ensemble member first waits for its time slot (snapshot.slot), so that the
     members do not take snapshots at the same time.
 
-    Use `zkd snapshot dump` and `zkd snapshot compare` to inspect snapshots. If your configuration
-    file is named `dump` or `compare`, run this command in its directory.
+    Use `zkd snapshot dump` and `zkd snapshot compare` to inspect snapshots.
     """
-    # A timer's unit without --scheduled: systemd has started this very process.
-    scheduled = scheduled or os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
     if scheduled and (target.is_named or "dataDir" not in settings):
         target.refuse_address()
     config = target.files_with(settings)
@@ -110,8 +107,8 @@ def _wait_for_slot(config: Config) -> None:
 
 @click.command()
 @options.server()
-@options.option(
-    "--retain", "count", old=["-n", "--count"], type=click.IntRange(min=1), metavar="N",
+@click.option(
+    "--retain", "count", type=click.IntRange(min=1), metavar="N",
     help="Keep only the N newest snapshots of each format, and the manual snapshots that are "
     "younger than snapshot.keep.manual.",
 )  # fmt: skip

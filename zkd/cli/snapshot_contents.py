@@ -27,7 +27,7 @@ def _below(tree: SnapshotSource, path: str | None) -> Iterator[SnapshotNode]:
 
 
 @click.command()
-@options.server(data=False)
+@options.server()
 @options.path()
 @options.with_data()
 @options.as_json(

@@ -31,7 +31,6 @@ _KEPT = {
 }
 """Why an import leaves a znode that differs from its file."""
 _SERVER = options.server(options.SESSION_S)
-_FROM = click.option("--from", "files", type=click.Path(exists=True), hidden=True)
 _EPHEMERALS = click.option(
     "--ephemerals", type=click.Choice(["skip", "persistent"]), default="skip", show_default=True,
     help="Skip ephemeral znodes, or create them as persistent znodes.",
@@ -52,9 +51,8 @@ def subtree() -> None:
 @subtree.command(name="export")
 @click.argument("path", type=options.ZNODE)
 @_SERVER
-@_FROM
 @options.output("Write to a new FILE, which appears only when it is complete.")
-def export_(path: str, target: Target, files: str | None, output: Path | None) -> None:
+def export_(path: str, target: Target, output: Path | None) -> None:
     """Export the subtree at PATH to standard output, one JSON object per line.
 
     Clients can keep writing during the export, so each znode is exported as it was when it was
@@ -70,19 +68,18 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 
     Exit status: 1 if ACLs hide some znodes from this session. They are reported and omitted.
     """
-    stored = _files_to_read(target, files)
     refused: list[str] = []
     opened = click.open_file("-", "wb") if output is None else exporting.new_file(output)
     quiet = output is None and sys.stdout.isatty()
     with opened as file:
-        if stored is None:
+        if not names_files(target):
             with connected(target) as client, bar(quiet) as progress:
                 count, refused = exporting.export_served(
                     client, path, file, progress, with_total=sys.stderr.isatty()
                 )
         else:
             with (
-                stored_subtree(stored, path, terminal.tell) as (zxid, nodes),
+                stored_subtree(target, path, terminal.tell) as (zxid, nodes),
                 bar(quiet) as progress,
             ):
                 znodes = (znode_of(node, path) for node in nodes)
@@ -95,12 +92,12 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
 @subtree.command(name="import")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @_SERVER
-@options.option(
-    "--into", "top", old=["--to"], type=options.ZNODE,
+@click.option(
+    "--into", "top", type=options.ZNODE,
     help="Where to create the subtree. [default: its original path]",
 )  # fmt: skip
-@options.option(
-    "--input-format", "form", old=["--format"], default="zkd", show_default=True,
+@click.option(
+    "--input-format", "form", default="zkd", show_default=True,
     type=click.Choice(["zkd", "etcd", "consul"], case_sensitive=False),
     help="etcd reads the output of `etcdctl get --prefix -w json`; consul reads the output of "
     "`consul kv export`.",
@@ -111,12 +108,12 @@ def export_(path: str, target: Target, files: str | None, output: Path | None) -
     "a znode that is not open to everyone. [default: world:anyone:cdrwa]",
 )  # fmt: skip
 @options.plan()
-@options.option(
-    "--overwrite", old=["--replace"], is_flag=True,
+@click.option(
+    "--overwrite", is_flag=True,
     help="Overwrite the data and ACL of existing znodes that differ.",
 )  # fmt: skip
-@options.option(
-    "--delete-others", "deletes", old=["--delete"], is_flag=True,
+@click.option(
+    "--delete-others", "deletes", is_flag=True,
     help="Delete znodes that are not in FILE, except ephemeral znodes and their ancestors. "
     "Requires --plan or --yes.",
 )  # fmt: skip
@@ -222,7 +219,7 @@ def import_(
 @click.argument("source", type=options.ZNODE)
 @click.argument("destination", type=options.ZNODE)
 @_SERVER
-@options.recursive("Also copy the znodes below SOURCE.", old=["-r"])
+@options.recursive("Also copy the znodes below SOURCE.")
 @_EPHEMERALS
 @_COUNTERS
 @options.as_json("Print the same JSON fields as `zkd subtree import`.")
@@ -263,7 +260,6 @@ def cp(
 @click.command()
 @click.argument("path", default="/", metavar="[PATH]", type=options.ZNODE)
 @_SERVER
-@_FROM
 @click.option(
     "--depth", type=click.IntRange(min=0), default=1, show_default=True,
     help="Number of levels below PATH to show.",
@@ -272,7 +268,7 @@ def cp(
     "Print a JSON object with path, jute_maxbuffer and rows. Each row has path, znodes, bytes and "
     "listing (in bytes)."
 )
-def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) -> None:
+def du(path: str, target: Target, depth: int, as_json: bool) -> None:
     """Show the znode count and data size of PATH and of each subtree under it, largest first.
 
     Listing is the largest getChildren response in the subtree, as a percentage of jute.maxbuffer. A
@@ -287,7 +283,7 @@ def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) 
     The totals of / omit /zookeeper. The exit status is 1 if an ACL hides a part of the subtree.
     """
     usages = Usages(path, depth)
-    if (stored := _files_to_read(target, files)) is None:
+    if not names_files(target):
         with connected(target) as client, bar(as_json) as progress:
             limit = longest_request(target)
             refused = scanning.count_for(usages, client, target.hosts, progress)
@@ -295,7 +291,7 @@ def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) 
         with bar(as_json) as progress:
             limit, refused = (
                 REQUEST_MAX,
-                scanning.count_files(usages, stored, terminal.tell, progress),
+                scanning.count_files(usages, target, terminal.tell, progress),
             )
     rows = usages.sorted()
     if as_json:
@@ -304,15 +300,6 @@ def du(path: str, target: Target, files: str | None, depth: int, as_json: bool) 
         cells = ((r.znodes, r.bytes, f"{r.listing / limit:.0%}", r.path) for r in rows)
         show(("Znodes", "Bytes", "Listing", "Path"), cells)
     _tell_refused(refused)
-
-
-def _files_to_read(target: Target, files: str | None) -> Target | None:
-    """Return the files that the command line names; None if a server is to be asked."""
-    if files is None:
-        return target if names_files(target) else None
-    if target.given is not None or target.data is not None:
-        raise click.UsageError("specify either --from or a server, not both")
-    return Target(given=files, log_dir=target.log_dir)
 
 
 def _tell_refused(refused: list[str]) -> None:

@@ -26,10 +26,8 @@ _MISDATED: Final = " (dated in the future: the clock was set back)"
 @click.command()
 @click.argument("sources", metavar="[SERVER|BUNDLE]...", nargs=-1)
 @options.server(argument=False)
-@options.since(
-    "Only events at or after this time or age, such as 2h.", type=options.TIME, old=["--from"]
-)
-@options.until("Only events up to this time or age.", type=options.TIME, old=["--to"])
+@options.since("Only events at or after this time or age, such as 2h.", type=options.TIME)
+@options.until("Only events up to this time or age.", type=options.TIME)
 @click.option(
     "--kind", "kinds", multiple=True, metavar="KIND",
     type=click.Choice(sorted(set(KINDS.values())), case_sensitive=False),

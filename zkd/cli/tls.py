@@ -36,8 +36,8 @@ def tls() -> None:
     type=options.FILE,
     help="Issue a certificate for each server line in this configuration.",
 )
-@options.option(
-    "--member", "members", old=["--server"], multiple=True, metavar="NAME=HOST,...",
+@click.option(
+    "--member", "members", multiple=True, metavar="NAME=HOST,...",
     help="Issue a server certificate for these hosts; may be repeated.",
 )  # fmt: skip
 @click.option(

@@ -6,7 +6,6 @@ import os
 import shlex
 import sys
 from contextlib import redirect_stdout
-from dataclasses import replace
 
 import click
 
@@ -138,7 +137,7 @@ def _check_server(path: str, target: Target) -> None:
 
 def _show_plan(past: PastTree, request: Request, as_json: bool) -> None:
     with live.previewed(past, request) as preview:
-        authors = _authors(preview)
+        authors = undoing.authors_of(preview, restore_live.warn)
         if not as_json:
             _print_changes(preview, authors, whole=True)
         restore_live.print_plan(preview, as_json, undo_text.author_fields(authors))
@@ -148,7 +147,7 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
     with live.previewed(past, request) as preview:
         if (refusal := preview.refusal) is not None:
             raise OperatorError(refusal.text, code=refusal.code)
-        authors = _authors(preview)
+        authors = undoing.authors_of(preview, restore_live.warn)
         asks = not yes and preview.plan.size > 0
         if asks or not as_json:
             with redirect_stdout(sys.stderr if asks else sys.stdout):  # beside the question
@@ -162,11 +161,6 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
         if not yes:
             undoing.require_unchanged(preview.plan, job.plan, request.below)
         restore_live.carry_out(job, as_json, undo_text.author_fields(authors), warns=False)
-
-
-def _authors(preview: Preview) -> undoing.Authors:
-    authors = undoing.authors_of(preview, restore_live.warn)
-    return replace(authors, last=undo_text.asking_members(authors.last, preview.request.server))
 
 
 def _print_changes(preview: Preview, authors: undoing.Authors, *, whole: bool) -> None:

@@ -155,7 +155,7 @@ class ActionUndo:
         """Complete the last change of each part with its client."""
         server = self.request.server
         changes = [last for action in actions for _, last, _ in action.parts]
-        undo_text.asking_members(with_authors(changes, server), server)
+        list(with_authors(changes, server))
 
     # -- the undo of one action ------------------------------------------------------------------
 

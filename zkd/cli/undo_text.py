@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from itertools import islice
 from typing import Any, Final
 
@@ -15,11 +14,9 @@ from zkd.cli import terminal
 from zkd.cli.past_trees import data_lines
 from zkd.cli.restore_live import LINES_SHOWN
 from zkd.cli.znodes import data_text
-from zkd.config import Config
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import time_text
 from zkd.ops.client.text import data_object
-from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.reasons import reason_fields
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.finding import FoundActions
@@ -36,13 +33,6 @@ CHARACTERS_SHOWN: Final = 400
 CONFLICTS_WITH_STATES: Final = 100
 BYTES_OF_STATE: Final = 65_536
 """The limits of the states in JSON. Further conflicts have only their paths."""
-
-
-def asking_members(changes: Iterable[HistoryEntry], server: Config) -> list[HistoryEntry]:
-    """Return the changes with the clients that `history.ask` finds on other members."""
-    if not server.history_ask:
-        return list(changes)
-    return list(with_callers(changes, server, server.history_ask, terminal.tell))
 
 
 def print_authors(authors: Authors) -> None:

@@ -22,8 +22,8 @@ _file = click.argument("file", metavar="FILE", type=options.FILE)
 _user = options.together(
     _file,
     click.argument("name"),
-    options.option(
-        "--for-servers", "group", old=["--server"], flag_value=SERVERS, default=CLIENTS,
+    click.option(
+        "--for-servers", "group", flag_value=SERVERS, default=CLIENTS,
         help="The user is an ensemble member, not a client.",
     ),
     options.as_json(),

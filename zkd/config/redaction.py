@@ -34,8 +34,8 @@ _HARMLESS_SETTING: Final = re.compile(
     r"\.[\w.]+"
 )
 """The settings of shipped plugins. Those of other plugins can have a secret under any name."""
-_FREE_TEXT: Final = re.compile(r"history\.ask|backup\.(put|get|list|delete)|\w*JVMFLAGS")
-_COMMAND_OPTIONS: Final = ("--put", "--get", "--list", "--delete", "--ask", "--run")
+_FREE_TEXT: Final = re.compile(r"backup\.(put|get|list|delete)|\w*JVMFLAGS")
+_COMMAND_OPTIONS: Final = ("--put", "--get", "--list", "--delete", "--run")
 _NAME: Final = re.compile(r"[\w.\-]+")
 _WORD: Final = re.compile(r"[^\s'\"=:@,;&?{}()<>|]+")
 _HARMLESS_WORD: Final = re.compile(r"[a-z./_-]+|[0-9.]+")

@@ -39,7 +39,7 @@ from typing import Any, Final, Generic, Literal, TypeVar
 import pluggy
 
 from zkd.base.errors import OperatorError
-from zkd.base.installation import DISTRIBUTION, FORMER_DISTRIBUTION
+from zkd.base.installation import DISTRIBUTION
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import CONCEALED, Redactor
 from zkd.config.resolve import JAVA_PROVIDERS
@@ -178,12 +178,8 @@ def installed(
 def _found(
     config: api.Config, points: Iterable[EntryPoint] | None
 ) -> list[tuple[InstalledPlugin, EntryPoint]]:
-    points = list(entry_points(group=api.ENTRY_POINT_GROUP) if points is None else points)
-    ours = {point.value for point in points if source_of(point).distribution == DISTRIBUTION}
     found = []
-    for point in points:
-        if point.value in ours and source_of(point).distribution == FORMER_DISTRIBUTION:
-            continue  # the same module, by the metadata that an older version has left
+    for point in entry_points(group=api.ENTRY_POINT_GROUP) if points is None else points:
         kind = point.name.partition(".")[0]
         enabled = _wanted(point.name, kind, config)
         found.append((InstalledPlugin(source_of(point), kind, point.value, enabled), point))
@@ -512,8 +508,7 @@ def _missing(
 def source_of(point: EntryPoint) -> Provenance:
     """Return the name, the distribution and the version of an entry point."""
     name, version = _name_and_version(point.dist)
-    shipped = name in (DISTRIBUTION, FORMER_DISTRIBUTION)
-    return Provenance(point.name, name, version, shipped)
+    return Provenance(point.name, name, version, name == DISTRIBUTION)
 
 
 @lru_cache(maxsize=32)

@@ -53,14 +53,12 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
 @lru_cache(maxsize=1)
 def _context(pem: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if hasattr(support, "require_forward_secrecy"):  # zkd 1.3.0 lacks it
-        support.require_forward_secrecy(context)
+    support.require_forward_secrecy(context)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuing CA needs no root
     # The file may be in UTF-16, or start with a byte order mark.
     context.load_verify_locations(cadata=pem.replace(b"\0", b"").decode("ascii", "ignore"))
-    if hasattr(support, "refuse_revoked"):  # zkd 1.1.0 lacks it
-        support.refuse_revoked(context, pem.replace(b"\0", b""))
+    support.refuse_revoked(context, pem.replace(b"\0", b""))
     return context
 
 

@@ -104,8 +104,7 @@ def _keys(text: str | None) -> str | Path | None:
 def _tls(ca_file: Path | None) -> ssl.SSLContext:
     """Return a context in which every trusted certificate is a trust anchor, as in zkd's stores."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if hasattr(support, "require_forward_secrecy"):  # zkd 1.3.0 lacks it
-        support.require_forward_secrecy(context)
+    support.require_forward_secrecy(context)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_file is None:
         context.load_default_certs()
@@ -113,6 +112,6 @@ def _tls(ca_file: Path | None) -> ssl.SSLContext:
         context.load_verify_locations(cadata=data.replace(b"\0", b"").decode("ascii", "ignore"))
     else:
         context.load_verify_locations(ca_file)
-    if ca_file is not None and hasattr(support, "refuse_revoked"):  # zkd 1.1.0 lacks it
+    if ca_file is not None:
         support.refuse_revoked(context, data.replace(b"\0", b""))
     return context

@@ -278,6 +278,12 @@ def documented() -> list[str]:
     return sorted(filter(exists, names))
 
 
+def example_plugin() -> dict[str, str]:
+    """The files of the manual's auth plugin: the code blocks that follow a line `NAME`:"""
+    page = (SOURCES / "docs/plugins.md").read_text()
+    return dict(re.findall(r"`([\w.]+)`:\n\n```\w+\n(.*?)```", page, re.DOTALL))
+
+
 def exists(name: str) -> bool:
     """Whether a dotted name can be imported."""
     try:
@@ -448,7 +454,7 @@ def _admin(port: int, mntr: list[str]) -> Surface:
             fields = _stable(_fields(json.loads(_got(port, f"/commands/{name}"))))
             same = {one.removeprefix("zk_") for one in mntr}
             found[name] = sorted(fields - same | {"MNTR"} if same <= fields else fields)
-    for path in ("/livez", "/healthz", "/readyz"):
+    for path in ("/livez", "/readyz"):
         found[path] = sorted(set(_fields(json.loads(_got(port, path)))))
     return found
 
@@ -543,6 +549,7 @@ def still() -> Surface:
         "hooks": hooks(),
         "python": python(),
         "documented": documented(),
+        "plugin": example_plugin(),
         "fixtures": fixtures(),
         "variables": variables(),
     }

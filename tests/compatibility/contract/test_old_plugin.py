@@ -1,11 +1,12 @@
-"""An auth plugin as the documentation of 4caec1a shows it is installed and logs clients in.
+"""The auth plugin of the last release's manual is installed and logs clients in.
 
-`plugin` has its two files unchanged; test_third_party_plugin.py does the same with today's text.
+The record has its files; test_third_party_plugin.py does the same with today's text.
 """
 
 from __future__ import annotations
 
 import importlib.util
+import json
 import subprocess
 import sys
 from pathlib import Path
@@ -14,9 +15,9 @@ import pytest
 from kazoo.exceptions import AuthFailedError, NoAuthError
 from kazoo.security import make_acl
 
+from tests.compatibility.contract.record import RECORD
 from zkd.testing import server
 
-PLUGIN = Path(__file__).with_name("plugin")
 KEY = "test key"
 
 
@@ -26,19 +27,18 @@ def test_an_old_auth_plugin_is_installed_and_used(
 ) -> None:
     source, installed = tmp_path / "source", tmp_path / "installed"
     source.mkdir()
-    for path in PLUGIN.iterdir():
-        if path.is_file():
-            (source / path.name).write_bytes(path.read_bytes())
+    for name, text in json.loads(RECORD.read_text())["plugin"].items():
+        (source / name).write_text(text)
     isolation = ["--no-build-isolation"] if importlib.util.find_spec("hatchling") else []
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
     subprocess.run([*pip, "--no-deps", *isolation, "--target", installed, source], check=True)
     monkeypatch.setenv("PYTHONPATH", str(installed))
     monkeypatch.syspath_prepend(installed)
-    token = importlib.import_module("acme_zkd_token").sign("ann", KEY)
+    token = importlib.import_module("acme_zkd_token").sign(b"ann:9000000000", KEY)
     settings = {"authProvider.1": "plugin:token", "plugin.auth.token.key": KEY}
     with server(settings) as running:
         ann, bob = running.client(), running.client()
-        ann.add_auth("token", f"ann:{token}")
+        ann.add_auth("token", token.decode())
         ann.create("/private", b"secret", acl=[make_acl("token", "ann", all=True)])
         assert ann.get("/private")[0] == b"secret"
         with pytest.raises(NoAuthError):

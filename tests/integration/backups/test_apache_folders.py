@@ -142,7 +142,7 @@ def test_there_and_back(
     zkd = Server(SETTINGS | line, folder=tmp_path / "zkd")
     (data / "myid").write_text("1\n")
     before = contents(data, log)
-    done = report(run_zkd, "import", data, log, "--config", zkd.config)
+    done = report(run_zkd, "import", data, log, "-s", zkd.config)
     assert contents(data, log) == before
     assert int(done["zxid"], 16) >= last_seen
     assert done["snapshot_zxid"] != "0x0"
@@ -163,7 +163,7 @@ def test_there_and_back(
         wanted = tree_with_session(old, session)
         assert differences(wanted, tree_with_session(zkd, session)) == []
         folders = (new.data_dir, tmp_path / "new-log")
-        exported = report(run_zkd, "export", *folders, "--config", zkd.config)
+        exported = report(run_zkd, "export", *folders, "-s", zkd.config)
     assert exported["properties"] == {"zookeeper.extendedTypesEnabled": "true"}
     assert exported["nodes"] == done["nodes"] == len(wanted)
     with started(new):
@@ -192,12 +192,12 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
     with started(*old):
         session, _ = kill_under_load(old, 5000)
     for number, (source, target) in enumerate(zip(old, zkd, strict=True), 1):
-        done = report(run_zkd, "import", source.folder / "data", "--config", target.config)
+        done = report(run_zkd, "import", source.folder / "data", "-s", target.config)
         assert (done["myid"], done["digest_equal"]) == (number, True)
         assert done["current_epoch"] >= 2
     # A member that has not started has its snapshot's tree, and the rest in its log.
     alone = KINDS[kind](SETTINGS, folder=tmp_path / "alone")
-    exported = report(run_zkd, "export", alone.folder / "data", "--config", zkd[2].config)
+    exported = report(run_zkd, "export", alone.folder / "data", "-s", zkd[2].config)
     assert (exported["zxid"], exported["transactions"]) == (done["zxid"], done["transactions"])
     with started(alone):
         assert len(tree_with_session(alone, session)) == done["nodes"]
@@ -208,7 +208,7 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
         assert all(differences(wanted, read_tree(server.address)) == [] for server in zkd)
     assert {"/first-epoch/ttl", "/held", "/by-zkd"} <= wanted.keys()
     for source, target in zip(zkd, new, strict=True):
-        exported = report(run_zkd, "export", target.folder / "data", "--config", source.config)
+        exported = report(run_zkd, "export", target.folder / "data", "-s", source.config)
         assert exported["current_epoch"] > done["current_epoch"]
     with started(*new):
         for server in new:

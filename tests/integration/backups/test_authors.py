@@ -4,10 +4,7 @@ cases."""
 from __future__ import annotations
 
 import json
-import re
-import shlex
 import shutil
-import sys
 from pathlib import Path
 
 from tests.harness import wire
@@ -94,9 +91,7 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
 
         client.create("/last")
         until(lambda: "/last" in shown(config))
-        wait_until_stored(
-            servers[taker].data_dir, last := {"/last": ("127.0.0.1", "digest:ops", taker)}
-        )
+        wait_until_stored(servers[taker].data_dir, {"/last": ("127.0.0.1", "digest:ops", taker)})
         for sid in (asked, taker, leader):
             servers[sid].stop()
         shutil.rmtree(servers[asked].data_dir / "history")
@@ -104,7 +99,3 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
             '"author_unknown_code": "not_running"'
             in run_zkd("history", "/last", config, "--json")[1]
         )
-        ask = f"{shlex.quote(sys.executable)} -m zkd history callers {tmp_path}/{{id}}.cfg"
-        assert last.items() <= shown(config, "--ask", ask).items()
-        failed = run_zkd("history", "/last", config, "--ask", "false")[1]
-        assert re.search(rf"server {taker} .*history\.ask", failed)

@@ -183,7 +183,7 @@ def test_a_new_snapshot_is_sent_when_the_replay_gets_long(backups: Backups) -> N
 
 
 def test_old_transactions_are_removed_and_not_sent_again(backups: Backups) -> None:
-    for words in ((), (), ("--snapshot",)):
+    for words in ((), (), ("--new-snapshot",)):
         backups.grow(*words)
     keys = ["--set=backup.keep.transactions=0", "--set=backup.keep.daily=0"]
     assert backups.grow(*keys, "--set=backup.keep.weekly=0")["removed"] == 3
@@ -215,7 +215,7 @@ def test_verify_finds_a_missing_or_cut_file_and_a_backup_replaces_it(
 
 def test_verify_reads_snapshots_that_the_newest_state_does_not_need(backups: Backups) -> None:
     backups.grow()
-    backups.grow("--snapshot")
+    backups.grow("--new-snapshot")
     path = backups.to / backups.timeline().snapshots[0].name
     path.write_bytes(path.read_bytes()[:100])
     assert_fails(backups.run("verify"), "truncated", f"{path}: ", status=1)
@@ -257,7 +257,7 @@ def test_a_full_destination_keeps_its_backup_and_is_purged(
     with mounted(backups.to, 4):
         backups.grow()
         backups.write(os.urandom(100_000))
-        backups.grow("--snapshot")
+        backups.grow("--new-snapshot")
         fill(backups.to)
         before = backups.files()
         backups.write(os.urandom(50_000))

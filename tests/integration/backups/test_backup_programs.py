@@ -90,7 +90,7 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
     assert (listed["restores"], listed["last_zxid"]) == ("every moment", hex(zxid))
     client.stop()
     server.stop()
-    removed = backup("--snapshot", *KEEP_NOTHING)["removed"]
+    removed = backup("--new-snapshot", *KEEP_NOTHING)["removed"]
     assert removed >= 2
     for command in manual.upkeep:
         shell(command)

@@ -63,7 +63,8 @@ def test_each_change_has_its_client_and_the_identity_that_it_had_then(server, ru
         replies = [client.next() for _ in range(8)]
         found = with_callers(run_zkd, server, "/who", 4, "-R")
     assert [
-        (o["op"], o["path"], o["version"], o["bytes"], o["identity"], o["cause"]) for o in found
+        (o["operation"], o["path"], o["version"], o["data_bytes"], o["identity"], o["cause"])
+        for o in found
     ] == [
         ("create", "/who", 0, 1, "", None),
         ("setData", "/who", 1, 2, "digest:ops", None),
@@ -81,7 +82,6 @@ def test_each_change_has_its_client_and_the_identity_that_it_had_then(server, ru
     assert listed(run_zkd, server, "/who", "-R", "--op", "CREATE") == [found[0], found[3]]
     for spelling in ("setdata", "SETD", "set_data"):
         assert listed(run_zkd, server, "/who", "--op", spelling) == found[1:2]
-    assert all((o["operation"], o["data_bytes"]) == (o["op"], o["bytes"]) for o in found)
     assert b"secret" not in b"".join(path.read_bytes() for path in names(server, "*"))
 
 
@@ -139,9 +139,9 @@ def test_what_clients_choose_stays_text(server, run_zkd) -> None:
         client.ask(wire.SET_DATA, wire.set_data(path, b"one\n\x07two", -1))
         first = with_callers(run_zkd, server, path, 2)[0]["zxid"]
     for arguments in (
-        ("history", path, server.data_dir, "--data"),
+        ("history", path, server.data_dir, "--with-data"),
         ("show", path, server.data_dir, "--at", first),
-        ("diff", first, "now", path, server.data_dir, "--data"),
+        ("diff", first, "now", path, server.data_dir, "--with-data"),
     ):
         printed = run_zkd(*arguments)[1]
         assert "/text\\u202e" in printed
@@ -177,8 +177,7 @@ def test_show_and_diff(server, run_zkd) -> None:
         (["history", "/a", "--since", "soon"], "usage", "'soon'"),
         (["history", "/a", "/no/such/folder"], "not_found", "/no/such/folder"),
         (["history", "/a", "/proc/sys/vm"], "no_data", "/proc/sys/vm"),
-        (["restore", "--to-zxid", "2h"], "usage", "'2h'"),
-        (["restore", "--to-time", "1h", "--to-zxid", "1"], "usage", "--before"),
+        (["restore", "--at", "1h", "--before", "1"], "usage", "--before"),
     ],
 )
 def test_mistakes_are_named(arguments: list[str], code: str, fact: str, run_zkd) -> None:

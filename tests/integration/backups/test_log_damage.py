@@ -82,5 +82,5 @@ def test_commands_and_the_history_go_on(zookeeper: Server, run_zkd: RunZkd, tmp_
     client.delete("/deleted")
     gaps = re.findall(r"(?m)^\D+[\d:.T-]+Z\D+[\d:.T-]+Z\D*$", run("history", "/deleted"))
     assert len(gaps) == 3, "each gap is named by its two times"
-    run("restore", "--path", "/deleted", "--undo")
+    run("undo", "/deleted", "--yes")
     assert client.get("/deleted")[0] == b"new"

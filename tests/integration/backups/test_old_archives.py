@@ -40,8 +40,8 @@ class Recorded:
         """The option that selects a moment. The standalone server has used zxids twice."""
         moment = self.moments[name]
         if self._kind == "member":
-            return "--to-zxid", hex(moment["zxid"])
-        return "--to-time", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(moment["time"]))
+            return "--at", hex(moment["zxid"])
+        return "--at", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(moment["time"]))
 
 
 @pytest.fixture(name="old", params=KINDS)

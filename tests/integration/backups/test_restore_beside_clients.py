@@ -39,7 +39,7 @@ def restore(server: Server, path: str, zxid: int) -> tuple[object, ...]:
         f"dataDir={server.data_dir}\nruntime.dir={server.folder}/run\n"
         f"clientPort={server.port}\njute.maxbuffer={MAXBUFFER}\n"
     )
-    return "restore", config, "--path", path, "--to-zxid", zxid
+    return "restore", config, "--path", path, "--at", zxid
 
 
 def test_a_held_lock_stays_and_a_stale_version_fails(server: Server, run_zkd: RunZkd) -> None:
@@ -86,10 +86,10 @@ def test_an_import_closes_a_znode_before_it_writes_the_secret(
     client, file = server.client(auth_data=[("digest", "ops:pw")]), tmp_path / "export"
     closed = [make_digest_acl("ops", "pw", all=True)]
     client.create("/key", b"secret", acl=closed)
-    assert run_zkd("subtree", "export", "/key", "--from", server.data_dir, "--output", file)[0] == 0
+    assert run_zkd("subtree", "export", "/key", server.data_dir, "--output", file)[0] == 0
     client.set("/key", b"public")
     client.set_acls("/key", OPEN_ACL_UNSAFE)
-    status, printed = run_zkd("subtree", "import", file, server.hosts, "--replace")
+    status, printed = run_zkd("subtree", "import", file, server.hosts, "--overwrite")
     assert status == 0, printed
     assert client.get_acls("/key")[0] == closed
     at = client.exists("/key").mzxid

@@ -67,7 +67,7 @@ def test_a_restore_and_its_undo_fence_the_earlier_holders(
     ids = [identity.read(zookeeper.data_dir).known]
 
     zookeeper.stop()
-    printed = succeeds(run_zkd, "restore", *data, "--replace", "--to-zxid", early.token, "--json")
+    printed = succeeds(run_zkd, "restore", *data, "--replace", "--at", early.token, "--json")
     zookeeper.start()
     assert not early.is_taken_back(port)
     assert not first.is_taken_back(port)
@@ -97,7 +97,7 @@ def test_the_operator_keeps_the_sessions_and_names_a_zxid(
 ) -> None:
     holder = hold(zookeeper.port, "/lock")
     zookeeper.stop()
-    options = "--replace", "--to-zxid", holder.token, "--keep-sessions", "--above-zxid", 5000 << 32
+    options = "--replace", "--at", holder.token, "--keep-sessions", "--above-zxid", 5000 << 32
     succeeds(run_zkd, "restore", "--data", zookeeper.data_dir, *options)
     zookeeper.start()
     assert holder.is_taken_back(zookeeper.port)
@@ -150,7 +150,7 @@ def test_an_export_after_a_restore_fences_at_apache_zookeeper(
 ) -> None:
     early, first = hold(zookeeper.port, "/early"), hold(zookeeper.port, "/lock")
     copy = "--data", tmp_path / "copy"
-    succeeds(run_zkd, "restore", zookeeper.data_dir, *copy, "--to-zxid", early.token)
+    succeeds(run_zkd, "restore", zookeeper.data_dir, *copy, "--at", early.token)
     (tmp_path / "apache").mkdir()
     succeeds(run_zkd, "export", tmp_path / "apache" / "data", *copy)
     with apache.start(tmp_path / "apache") as server:

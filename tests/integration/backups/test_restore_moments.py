@@ -56,9 +56,7 @@ def _written() -> Iterator[tuple[Server, Load]]:
 
 
 def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, run_zkd) -> None:
-    status, printed = run_zkd(
-        "restore", server.data_dir, "--data", folder, "--to-zxid", hex(zxid), KEEP
-    )
+    status, printed = run_zkd("restore", server.data_dir, "--data", folder, "--at", hex(zxid), KEEP)
     assert status == 0, printed
     assert len(re.findall(rf"{zxid:#x}\b", printed)) == 2, "the restored zxid and the last one"
     with zkd.testing.server(dataDir=folder) as again:
@@ -101,7 +99,7 @@ def test_subtrees_of_random_zxids_come_back_while_clients_work(rounds: int, run_
                 if top not in wanted:
                     continue
                 rounds -= 1
-                arguments = "restore", "--data", server.data_dir, "--to-zxid", zxid, "--path", top
+                arguments = "restore", "--data", server.data_dir, "--at", zxid, "--path", top
                 status, printed = run_zkd(*arguments)
                 assert status == 0, printed
                 after = served(server.port)
@@ -132,7 +130,7 @@ def test_history_lists_every_change_of_the_model(written: tuple[Server, Load], r
     _, printed = run_zkd("history", "/shop", server.data_dir, "-R", "--json")
     listed = [json.loads(line) for line in printed.splitlines()]
     assert [
-        (int(one["zxid"], 16), one["op"], one["path"])
+        (int(one["zxid"], 16), one["operation"], one["path"])
         for one in listed
         if "session" not in (one["cause"] or "")
     ] == [
@@ -151,8 +149,8 @@ def test_a_killed_restore_leaves_the_old_data_or_the_new(
     server, load = written
     old, new = sorted(load.done)[100], sorted(load.done)[-1]
     target = tmp_path / "data"
-    assert run_zkd("restore", server.data_dir, "--data", target, "--to-zxid", old, KEEP)[0] == 0
-    arguments = ["restore", server.data_dir, "--data", target, "--to-zxid", new, "--replace"]
+    assert run_zkd("restore", server.data_dir, "--data", target, "--at", old, KEEP)[0] == 0
+    arguments = ["restore", server.data_dir, "--data", target, "--at", new, "--replace"]
     arguments.append(KEEP)
     for sign in ("tmp/zkd-*/snapshot.*", "data/restore-transactions.db", "data/tree-[2-9].db"):
         (tmp_path / "tmp").mkdir(exist_ok=True)
@@ -187,7 +185,7 @@ def test_a_killed_restore_of_a_subtree_is_finished_by_the_next(zookeeper: Server
             for name in names[at : at + 1000]:
                 getattr(multi, step)(name)
             multi.commit()
-    arguments = ["restore", "--data", zookeeper.data_dir, "--to-zxid", zxid, "--path", "/shop"]
+    arguments = ["restore", "--data", zookeeper.data_dir, "--at", zxid, "--path", "/shop"]
     command = ["env", f"TMPDIR={zookeeper.folder}", sys.executable, "-m", "zkd"]
     with subprocess.Popen([*command, *map(str, arguments)], stdout=subprocess.DEVNULL) as process:
         while process.poll() is None and not client.exists("/shop").numChildren:
@@ -249,7 +247,7 @@ def test_a_znode_of_another_kind_is_replaced(zookeeper: Server, run_zkd) -> None
     zxid = client.last_zxid
     client.delete("/a/b", recursive=True)
     client.create("/a/b", ephemeral=True)
-    restore = "restore", "--data", zookeeper.data_dir, "--to-zxid", zxid, "--live"
+    restore = "restore", "--data", zookeeper.data_dir, "--at", zxid, "--live"
     assert run_zkd(*restore, "--delete-ephemerals")[0] == 0
     assert client.get("/a/b/c")[0] == b"x"
 
@@ -267,30 +265,30 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     restore = "restore", "--data", zookeeper.data_dir
 
     assert_fails(
-        run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace"),
+        run_zkd(*restore, "--at", time_text(times[b"1"]), "--replace"),
         "server_running",
         WHILE_RUNNING,
     )
     zookeeper.stop()
     before = contents(zookeeper.data_dir)
-    status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]))
+    status, printed = run_zkd(*restore, "--at", time_text(times[b"1"]))
     assert (status, "--replace" in printed) == (2, True)
-    for moment in (("--to-time", "2020-01-01"), ("--to-time", "2099-01-01"), ("--to-zxid", "0x99")):
+    for moment in (("--at", "2020-01-01"), ("--at", "2099-01-01"), ("--at", "0x99")):
         assert_fails(run_zkd(*restore, *moment, "--replace"), "moment_unavailable")
-    assert "change /a\n" in run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--plan")[1]
+    assert "change /a\n" in run_zkd(*restore, "--at", time_text(times[b"1"]), "--plan")[1]
     lock = zookeeper.data_dir / "zkd.lock"
     assert contents(zookeeper.data_dir) | {lock: b""} == before | {lock: b""}
 
     for value in (b"1", b"2"):
         zookeeper.stop()
-        status, printed = run_zkd(*restore, "--to-time", time_text(times[value]), "--replace")
+        status, printed = run_zkd(*restore, "--at", time_text(times[value]), "--replace")
         assert status == 0, printed
         assert run_zkd("show", "/a", zookeeper.data_dir, "--raw") == (0, value.decode())
         zookeeper.start()
         client = zookeeper.client()
         assert client.get("/a")[0] == value
         client.set("/a", b"after " + value)
-    listed = run_zkd("history", "/a", zookeeper.data_dir, "--json", "--data")[1].splitlines()
+    listed = run_zkd("history", "/a", zookeeper.data_dir, "--json", "--with-data")[1].splitlines()
     values = [json.loads(line)["data"] for line in listed if line.startswith("{")]
     assert values == ["", "1", "2", "3", "after 1", "after 2"]
     assert run_zkd("show", "/a", zookeeper.data_dir, "--at", last, "--raw") == (0, "3")
@@ -301,7 +299,7 @@ def test_the_data_of_another_ensemble_are_refused(
 ) -> None:
     other, load = written
     zookeeper.client().create("/mine")
-    restore = "restore", other.data_dir, "--data", zookeeper.data_dir, "--to-zxid", max(load.done)
+    restore = "restore", other.data_dir, "--data", zookeeper.data_dir, "--at", max(load.done)
     assert_fails(run_zkd(*restore, "--live"), "other_ensemble")
     assert served(zookeeper.port) == {}
     assert run_zkd(*restore, "--path", "/b", "--other-ensemble")[0] == 0
@@ -315,7 +313,7 @@ def test_missing_and_cut_files_are_named(
     segments = files(server, SegmentFile)[:2]
     archive, target = tmp_path / "archive", tmp_path / "data"
     archive.mkdir()
-    restore = "restore", archive, "--data", target, "--to-zxid", parse(segments[1].name).last
+    restore = "restore", archive, "--data", target, "--at", parse(segments[1].name).last
     (archive / segments[1].name).write_bytes(segments[1].read_bytes())
     assert_fails(run_zkd(*restore), "moment_unavailable")
     whole = segments[0].read_bytes()
@@ -341,7 +339,7 @@ def test_no_space_for_the_temporary_tree(
         ballast = disks.fill(small)
         os.truncate(ballast, ballast.stat().st_size - (16 << 10))
         monkeypatch.setattr("tempfile.tempdir", str(small))
-        target = "--data", tmp_path / "data", "--to-zxid", max(load.done)
+        target = "--data", tmp_path / "data", "--at", max(load.done)
         assert_fails(run_zkd("restore", server.data_dir, *target), "disk_full", "TMPDIR")
         assert list(small.iterdir()) == [ballast]
 
@@ -365,7 +363,7 @@ def test_the_history_of_a_directory_that_another_ensemble_had_is_refused(
     zookeeper.start()
     client = zookeeper.client()
     client.create("/mine")
-    restore = "restore", *data, "--to-zxid", moment, "--live"
+    restore = "restore", *data, "--at", moment, "--live"
     assert_fails(run_zkd(*restore), "other_ensemble")
     assert client.exists("/mine")
     assert run_zkd(*restore, "--other-ensemble")[0] == 0

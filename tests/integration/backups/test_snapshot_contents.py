@@ -42,7 +42,7 @@ def test_the_present_tree_beside_a_snapshot(
             "/a/b/c": "a",
             "/m/n": "b",
         }
-        assert main(["snapshot", "dump", data, "--json", "--data", "--path", "/z"]) == 0
+        assert main(["snapshot", "dump", data, "--json", "--with-data", "--path", "/z"]) == 0
         (shown,) = map(json.loads, capsys.readouterr().out.splitlines())
         assert (shown["data"], shown["stat"]["version"]) == ("22", 1)
         assert main(["check", "--data", data]) == 0

@@ -1,4 +1,4 @@
-"""`zkd undo PATH` and `zkd restore --path PATH --undo` after a mistake that stands alone."""
+"""`zkd undo PATH` after a mistake that stands alone."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _server() -> Iterator[Server]:
 
 @pytest.fixture(name="restore")
 def _restore(server: Server, run_zkd: RunZkd) -> Restore:
-    return lambda path, *more: run_zkd("restore", "--data", server.data_dir, "--path", path, *more)
+    return lambda path, *more: run_zkd("undo", path, server.data_dir, "--yes", *more)
 
 
 def test_a_change_is_undone_without_the_later_changes_below(
@@ -41,23 +41,23 @@ def test_a_change_is_undone_without_the_later_changes_below(
     zxid = client.set("/set", b"bad").mzxid
     client.set("/set/child", b"new")
     client.create("/set/newer")
-    status, text = restore("/set", "--undo", "--plan")
+    status, text = restore("/set", "--plan")
     assert status == 0, text
     assert re.search(rf"would undo .*setData .*/set .*{zxid:#x}\b", text)
     assert_facts(text, "warning: ", f"--action {zxid - 1:#x}..{zxid + 1:#x}")
     assert client.get("/set")[0] == b"bad"
 
-    status, text = restore("/set", "--undo")
+    status, text = restore("/set")
     assert status == 0, text
     assert "0 created, 1 changed, 0 deleted" in text
     assert (client.get("/set")[0], client.get("/set/child")[0]) == (b"good", b"new")
     assert client.exists("/set/newer")
     assert re.search(r"(?m)^to undo: zkd undo /set .* --yes$", text), text
-    assert restore("/set", "--undo")[0] == 0
+    assert restore("/set")[0] == 0
     assert client.get("/set")[0] == b"bad"
 
     client.set_acls("/set", READ_ACL_UNSAFE)
-    assert restore("/set", "--undo")[0] == 0
+    assert restore("/set")[0] == 0
     assert (client.get("/set")[0], client.get_acls("/set")[0]) == (b"bad", OPEN_ACL_UNSAFE)
 
 
@@ -65,8 +65,8 @@ def test_an_undone_deletion_counts_as_a_creation(server: Server, restore: Restor
     client = server.client()
     client.set(client.create("/twice"), b"2")
     client.delete("/twice")
-    assert restore("/twice", "--undo")[0] == 0
-    assert_fails(restore("/twice", "--undo"), "nothing_to_undo")
+    assert restore("/twice")[0] == 0
+    assert_fails(restore("/twice"), "nothing_to_undo")
     assert client.get("/twice")[0] == b"2"
 
 
@@ -77,7 +77,7 @@ def test_a_change_between_the_deletions_is_kept(server: Server, restore: Restore
     deleter.delete("/mixed/early")
     builder.set("/mixed/late", b"newer")
     deleter.delete("/mixed", recursive=True)
-    assert restore("/mixed", "--undo")[0] == 0
+    assert restore("/mixed")[0] == 0
     assert builder.exists("/mixed/early")
     assert builder.get("/mixed/late")[0] == b"newer"
 
@@ -92,7 +92,7 @@ def test_a_deletion_of_many_transactions_is_undone(
     client.delete("/all/a/0")
     client.set("/all", b"top")
     assert run_zkd("shell", "-s", server.hosts, "deleteall", "/all", "-b", 2)[0] == 0
-    status, text = run_zkd("restore", server.data_dir, "--path", "/all", "--undo", "--json")
+    status, text = run_zkd("undo", "/all", server.data_dir, "--yes", "--json")
     assert status == 0, text
     report, message = text.splitlines()
     assert json.loads(report)["created"] == 12
@@ -109,7 +109,7 @@ def test_an_earlier_deletion_by_another_client_is_named_and_stays(
     client.create("/two/child", makepath=True)
     server.client(auth_data=[("digest", "other:x")]).delete("/two/child")
     client.delete("/two")
-    status, text = restore("/two", "--undo")
+    status, text = restore("/two")
     assert (status, client.get_children("/two")) == (0, []), text
     (command,) = re.findall(r"warning: .*`zkd (.*)`", text)
     assert run_zkd(*shlex.split(command), "--yes")[0] == 0
@@ -125,16 +125,14 @@ def test_what_cannot_be_undone_is_refused(server: Server, restore: Restore) -> N
     client.create("/taken", ephemeral=True)
     owner.delete("/taken")
     owner.stop()
-    for path, more, code in [
-        ("/never", (), "no_change_recorded"),
-        ("/created", (), "nothing_to_undo"),
-        ("/taken", (), "ephemeral_znode"),
-        ("/released", (), "ephemeral_znode"),
-        ("/closed", (), "ephemeral_znode"),
-        ("/created", ("--at", "1m"), "usage"),
-        ("/created", ("--from-backup",), "usage"),
+    for path, code in [
+        ("/never", "no_change_recorded"),
+        ("/created", "nothing_to_undo"),
+        ("/taken", "ephemeral_znode"),
+        ("/released", "ephemeral_znode"),
+        ("/closed", "ephemeral_znode"),
     ]:
-        assert_fails(restore(path, "--undo", *more), code, more[0] if more else path)
+        assert_fails(restore(path), code, path)
     assert client.exists("/created")
 
 
@@ -149,10 +147,10 @@ def test_a_change_that_a_restore_has_discarded_is_not_undone(run_zkd: RunZkd) ->
         server.stop()
         assert run_zkd(*restore, "--at", zxid, "--replace")[0] == 0
         server.start()
-        assert_fails(run_zkd(*restore, "--path", "/a", "--undo"), "no_change_recorded")
+        assert_fails(run_zkd("undo", "/a", server.data_dir, "--yes"), "no_change_recorded")
         client = server.client()
         client.set("/a", b"bad")
-        assert run_zkd(*restore, "--path", "/a", "--undo")[0] == 0
+        assert run_zkd("undo", "/a", server.data_dir, "--yes")[0] == 0
         assert client.get("/a")[0] == b"kept"
 
 
@@ -257,6 +255,7 @@ def test_a_misplaced_argument_gets_a_hint(server: Server, run_zkd: RunZkd, tmp_p
         status, text = run_zkd("restore", *arguments)
         assert status == 2, text
         assert_facts(text, f"zkd undo {znode}", f"--path {znode}")
+    assert_fails(run_zkd("restore", data, "--path", znode, "--undo"), "usage", "zkd undo")
     assert "zkd undo" not in run_zkd("restore", tmp_path / "mistyped.zkd", data, "--live")[1]
     assert_fails(run_zkd("undo", znode, "10m"), "usage", "--at 10m")
     assert_fails(run_zkd("undo", data, znode), "usage", "SERVER", "PATH")

@@ -249,9 +249,9 @@ def test_the_audit_log_and_the_history_have_plain_changes(server, client, run_zk
     until(lambda: audited() == expected, why=audited)
     status, text = run_zkd("history", "-R", "/audited", "--json", "--server", server.config)
     assert status == 0, text
-    assert sorted((row["op"], row["path"]) for row in map(json.loads, text.splitlines())) == sorted(
-        changes
-    )
+    assert sorted(
+        (row["operation"], row["path"]) for row in map(json.loads, text.splitlines())
+    ) == sorted(changes)
 
 
 def test_deleteall_needs_one_transaction(server, client, run_zkd):

@@ -52,7 +52,7 @@ def test_a_server_is_healthy_while_it_serves(
         until(lambda: run_zkd("container", "health") == (0, "ready\n"))
         with wire.Client(port) as client:
             assert client.call(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))[0] == 0
-    assert run_zkd("container", "health", "--live")[0] == 1
+    assert run_zkd("container", "health", "--liveness")[0] == 1
 
 
 @pytest.mark.parametrize("admin_server", ["true", "false"])

@@ -184,7 +184,7 @@ def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
     assert re.search(r"\| process \| error \| .*peer .*status -9\b", text)
     assert f"started on port {server.port}" in text
     assert "process.died" not in server.log.read_text()
-    assert answer(run_zkd, "timeline", server.data_dir, "--to", "2020-01-01") == {"events": []}
+    assert answer(run_zkd, "timeline", server.data_dir, "--until", "2020-01-01") == {"events": []}
     assert run_zkd("timeline", server.folder)[0] == 2
 
 

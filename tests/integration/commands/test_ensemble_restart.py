@@ -115,7 +115,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         status, text = run_zkd(
             *("ensemble", "restart", hosts_of(ensemble), "--wait", "10"),
             *("--run", by(tmp_path, f"cat {broken}")),
-            *("--undo", f"echo {{id}} > {broken}"),
+            *("--rollback", f"echo {{id}} > {broken}"),
         )
         assert (status, len(order)) == (1, 2), text
         assert order[0] == order[1]

@@ -42,7 +42,7 @@ def test_the_last_write_is_there_at_once(
     together.delete("/none")
     together.commit()
     client.delete("/app")
-    created, changed, refused, deleted = dumped(server, capsys, "--path", "/app", "--data")
+    created, changed, refused, deleted = dumped(server, capsys, "--path", "/app", "--with-data")
     assert {one["session"] for one in (created, changed, refused, deleted)} == {session}
     assert created["operations"][0]["data"] == "one"
     assert (changed["op"], changed["version"], changed["result"]) == ("SETD", 1, "ok")

@@ -29,7 +29,7 @@ from zkd.testing.ports import stable_ports
 from zkd.testing.throwaway import Server
 
 Capture = pytest.CaptureFixture[str]
-BRIEFLY = ("--seconds", "0.1", "--warmup", "0", "--keys", "3", "--conns", "2")
+BRIEFLY = ("--duration", "0.1", "--warmup", "0", "--keys", "3", "--conns", "2")
 
 
 def written(path: Path, text: str) -> str:
@@ -196,7 +196,7 @@ def test_the_benchmark_measures_no_refusals(closed: Closed, capsys: Capture) -> 
     profile = ["--profile", closed.profile]
     assert cli.main(["shell", *profile, "create", "/read-only", "x", "world:anyone:r"]) == 0
     capsys.readouterr()
-    assert cli.main(["bench", *profile, "--root", "/read-only/bench", *BRIEFLY]) == 2
+    assert cli.main(["bench", *profile, "--path", "/read-only/bench", *BRIEFLY]) == 2
     out, err = capsys.readouterr()
     assert not out
     assert "--path" in err
@@ -255,7 +255,7 @@ def test_the_benchmark_deletes_only_its_own_znodes(remote: Ensemble, workload: s
     client.create(root, b"precious")
     client.create(f"{root}/new", b"too")
     for path in (root, "/own"):
-        words = ["bench", hosts, "--root", path, "--workload", workload, "-a", "digest:a:b"]
+        words = ["bench", hosts, "--path", path, "--workload", workload, "-a", "digest:a:b"]
         assert cli.main([*words, *BRIEFLY]) == 0
     until(lambda: client.sync("/") and client.exists("/own") is None)
     assert client.get(root)[0] == b"precious"

@@ -13,7 +13,7 @@ def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
     with Ensemble(1, standaloneEnabled="false", **{"flush.interval": "1h"}) as ensemble:
         (member,) = ensemble.servers.values()
         ensemble.client().create("/acknowledged")
-        exported = zkd_process("subtree", "export", "/", "--from", member.data_dir)
+        exported = zkd_process("subtree", "export", "/", member.data_dir)
         assert "acknowledged" in exported.stdout
         ensemble.kill(1)
         (member.data_dir / MARK_NAME).unlink()

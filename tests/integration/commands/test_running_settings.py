@@ -60,7 +60,7 @@ def test_a_restore_knows_the_limit_and_the_log(server: Server, run_zkd: RunZkd) 
     client, value = server.client(timeout=60), b"x" * 2_500_000
     zxid = client.exists(client.create("/app", value)).czxid
     client.set("/app", b"")
-    status, text = run_zkd("restore", server.config, "--path", "/app", "--to-zxid", hex(zxid))
+    status, text = run_zkd("restore", server.config, "--path", "/app", "--at", hex(zxid))
     assert status == 0, text
     assert client.get("/app")[0] == value
 
@@ -133,7 +133,7 @@ def test_secrets_are_not_stated_and_come_from_the_file(server: Server) -> None:
 def test_a_statement_chooses_no_command_or_file_and_may_be_missing(server: Server) -> None:
     statement = server.folder / "run" / holder.SETTINGS
     original = statement.read_text()
-    names = ["backup.put", "zookeeper.backup.to", "history.ask", "log.config", "plugin.a.b", "name"]
+    names = ["backup.put", "zookeeper.backup.to", "log.config", "plugin.a.b", "name"]
     stated = json.loads(original)
     stated["texts"] |= dict.fromkeys(names, "/chosen")
     with still(server, "supervisor"):

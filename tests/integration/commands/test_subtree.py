@@ -73,7 +73,7 @@ def test_a_subtree_is_exported_and_imported(
     assert (status, printed.splitlines()[1:]) == (0, file.read_text().splitlines()[1:])
     assert run_zkd("subtree", "export", "/app", server.hosts, "--output", file)[0] == 2
 
-    arguments = ("subtree", "import", file, server.hosts, "--to", "/new")
+    arguments = ("subtree", "import", file, server.hosts, "--into", "/new")
     status, plan = run_zkd(*arguments, "--plan")
     assert (status, client.exists("/new")) == (0, None)
     assert "create /new/\\u202estrange\n" in plan
@@ -111,8 +111,8 @@ def test_replace_and_delete_make_a_subtree_as_it_was(
     assert (status, counts) == (0, "1 created, 0 changed, 0 deleted, 7 unchanged")
     assert_facts(remains, "still different", "/app/text", "/app/binary", "--overwrite")
     assert client.get("/app/text")[0] == b"new"
-    assert run_zkd(*arguments, "--delete")[0] == 2
-    status, plan = run_zkd(*arguments, "--replace", "--delete", "--plan")
+    assert run_zkd(*arguments, "--delete-others")[0] == 2
+    status, plan = run_zkd(*arguments, "--overwrite", "--delete-others", "--plan")
     assert (status, set(plan.partition("still different")[0].splitlines())) == (
         0,
         {
@@ -125,7 +125,7 @@ def test_replace_and_delete_make_a_subtree_as_it_was(
         },
     )
     assert client.exists("/app/surplus/a/b")
-    status, printed = run_zkd(*arguments, "--replace", "--delete", "--yes", "--json")
+    status, printed = run_zkd(*arguments, "--overwrite", "--delete-others", "--yes", "--json")
     assert (status, json.loads(printed)) == (
         0,
         {
@@ -160,7 +160,7 @@ def test_a_file_that_cannot_be_written_whole_changes_nothing(
     run_zkd("subtree", "export", "/app/deep", server.hosts, "--output", file)
     lines = file.read_text().splitlines()
 
-    def refused(*changed: str, options: tuple[str, ...] = ("--to", "/new")) -> str:
+    def refused(*changed: str, options: tuple[str, ...] = ("--into", "/new")) -> str:
         file.write_text("\n".join(changed) + "\n")
         status, printed = run_zkd("subtree", "import", file, server.hosts, *options)
         assert (status, client.exists("/new")) == (2, None)
@@ -169,7 +169,7 @@ def test_a_file_that_cannot_be_written_whole_changes_nothing(
     assert_error(refused(*lines[:-1]), "truncated")
     assert "line 3: " not in refused(*lines[:2], lines[3], *lines[4:])
     assert_error(refused(*lines[:3], lines[2], *lines[3:]), "duplicate_path")
-    assert_error(refused(*lines, options=("--to", "/new/one")), "no_node", "/new")
+    assert_error(refused(*lines, options=("--into", "/new/one")), "no_node", "/new")
     large = json.dumps(json.loads(lines[2]) | {"data": "x" * 1_048_600})
     assert "line 3" in refused(*lines[:2], large, *lines[3:])
 
@@ -203,7 +203,9 @@ def test_what_may_not_be_read_is_named(
     file.write_text(printed.rpartition("omitted")[0])
     arguments = ("subtree", "import", file, "-s", server.hosts, "--auth", "digest:u:p")
     assert run_zkd(*arguments)[0] == 0
-    assert_fails(run_zkd(*arguments, "--delete", "--yes"), "export_incomplete", "--delete-others")
+    assert_fails(
+        run_zkd(*arguments, "--delete-others", "--yes"), "export_incomplete", "--delete-others"
+    )
     assert client.exists("/app/closed")
     login = ("--auth", "digest:u:p")
     status, printed = run_zkd("subtree", "export", "/app", "-s", server.hosts, *login)
@@ -222,11 +224,11 @@ def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:
     assert client.get("/text")[0] == "zwölf\n".encode()
     assert_error(run_zkd("cp", "/app", "/new", server.hosts)[1], "not_empty", "-R")
     assert_error(
-        run_zkd("cp", "-r", "/app", "/app/deep/new", server.hosts)[1], "destination_in_source"
+        run_zkd("cp", "-R", "/app", "/app/deep/new", server.hosts)[1], "destination_in_source"
     )
-    assert_error(run_zkd("cp", "-r", "/app", "/app", server.hosts)[1], "destination_in_source")
-    assert_error(run_zkd("cp", "-r", "/app", "/text", server.hosts)[1], "node_exists", "/text")
-    assert run_zkd("cp", "-r", "/app", "/application", server.hosts) == (
+    assert_error(run_zkd("cp", "-R", "/app", "/app", server.hosts)[1], "destination_in_source")
+    assert_error(run_zkd("cp", "-R", "/app", "/text", server.hosts)[1], "node_exists", "/text")
+    assert run_zkd("cp", "-R", "/app", "/application", server.hosts) == (
         0,
         "7 created, 0 changed, 0 deleted, 0 unchanged\n",
     )
@@ -280,7 +282,7 @@ def test_answers_that_are_lost_and_clients_that_come_between(
     file = tmp_path / "app.jsonl"
     assert run_zkd("subtree", "export", "/app", server.hosts, "--output", file)[0] == 0
     assert len(file.read_text().splitlines()) == 1203
-    assert run_zkd("subtree", "import", file, server.hosts, "--to", "/new")[0] == 0
+    assert run_zkd("subtree", "import", file, server.hosts, "--into", "/new")[0] == 0
     assert paths(client, "/new") == {path.replace("/app", "/new") for path in paths(client, "/app")}
     assert client.get("/new/0900")[0] == b"of another client"
 
@@ -293,7 +295,7 @@ def test_more_than_a_server_puts_into_one_answer(run_zkd: RunZkd, tmp_path: Path
             client.create(f"/app/{i}", b"x" * (6000 if i == 7 else 1000))
         file = tmp_path / "app.jsonl"
         assert run_zkd("subtree", "export", "/app", small.hosts, "--output", file)[0] == 0
-        assert run_zkd("subtree", "import", file, small.hosts, "--replace") == (
+        assert run_zkd("subtree", "import", file, small.hosts, "--overwrite") == (
             0,
             "0 created, 0 changed, 0 deleted, 31 unchanged\n",
         )
@@ -313,7 +315,7 @@ def test_thousands_of_znodes(
                 transaction.create(f"/app/{i}/{j}", b"%d" % j)
     file = tmp_path / "app.jsonl"
     assert run_zkd("subtree", "export", "/app", server.hosts, "--output", file)[0] == 0
-    assert run_zkd("subtree", "import", file, server.hosts, "--to", "/new") == (
+    assert run_zkd("subtree", "import", file, server.hosts, "--into", "/new") == (
         0,
         f"{count} created, 0 changed, 0 deleted, 0 unchanged\n",
     )

@@ -30,14 +30,14 @@ def test_containers_and_ttls_are_carried_from_files(
     server: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     file = tmp_path / "app.jsonl"
-    assert run_zkd("subtree", "export", "/app", "--from", server.config, "--output", file)[0] == 0
+    assert run_zkd("subtree", "export", "/app", server.data_dir, "--output", file)[0] == 0
     lines = file.read_text().splitlines()[1:]
     kinds = {one["path"]: (one["kind"], one.get("ttl_ms")) for one in map(json.loads, lines[:-1])}
     assert (kinds["container"], kinds["ttl"]) == (("container", None), ("ttl", 3_600_000))
-    assert run_zkd("subtree", "import", file, server.hosts, "--to", "/copy", *LOGIN)[0] == 0
+    assert run_zkd("subtree", "import", file, server.hosts, "--into", "/copy", *LOGIN)[0] == 0
     again = run_zkd("subtree", "export", "/copy", server.data_dir)[1]
     assert again.splitlines()[1:] == lines
-    status, printed = run_zkd("subtree", "export", "/none", "--from", server.config)
+    status, printed = run_zkd("subtree", "export", "/none", server.data_dir)
     assert_fails((status, printed), "no_node", "/none")
     with zkd_server() as without_ttls:
         status, printed = run_zkd("subtree", "import", file, without_ttls.hosts, *LOGIN)
@@ -52,7 +52,7 @@ def test_usage_from_files_is_that_of_the_server(
     assert run_zkd("snapshot", server.config, "--format", "apache", "--output", file)[0] == 0
     served = run_zkd("du", top, server.hosts, "--depth", "2", "--json", *LOGIN)
     assert served[0] == 0
-    for files in ([file], ["--from", server.data_dir]):
+    for files in ([file], [server.data_dir]):
         assert run_zkd("du", top, *files, "--depth", "2", "--json") == served
 
 
@@ -65,9 +65,9 @@ def test_keys_of_consul_replace_only_their_own_data(
         acl = [make_acl("ip", "127.0.0.1", all=True)]
         client.create("/kv", b"mine", acl=acl)
         client.create("/kv/a", b"old", acl=acl)
-        command = ("subtree", "import", file, server.hosts, "--to", "/kv", "--replace")
+        command = ("subtree", "import", file, server.hosts, "--into", "/kv", "--overwrite")
         assert "--input-format consul" in run_zkd(*command)[1]
-        assert run_zkd(*command, "--format", "consul", "--acl", "ip:127.0.0.1:cdrwa") == (
+        assert run_zkd(*command, "--input-format", "consul", "--acl", "ip:127.0.0.1:cdrwa") == (
             0,
             "2 created, 1 changed, 0 deleted, 1 unchanged\n",
         )
@@ -85,7 +85,15 @@ def test_keys_do_not_become_open_znodes_below_a_closed_one(
 ) -> None:
     file, base = tmp_path / "kv.json", f"/closed{len(closed)}"
     file.write_text(json.dumps([{"key": key, "value": "dg=="} for key in ("a", "b/c")]))
-    command = ("subtree", "import", file, server.hosts, "--into", f"{base}/top", "--format=consul")
+    command = (
+        "subtree",
+        "import",
+        file,
+        server.hosts,
+        "--into",
+        f"{base}/top",
+        "--input-format=consul",
+    )
     with connected(server.hosts) as client:
         client.create(base + closed, makepath=True)
         client.set_acls(base + closed, [make_acl("ip", "127.0.0.1", all=True)])
@@ -112,8 +120,8 @@ def test_purge(server: Server, run_zkd: RunZkd) -> None:
     for path in taken[1:3]:
         path.with_name(f".{path.name}.by-hand").unlink()
     assert purge()["removed"] == [names[1]]
-    assert "1 snapshot would" in run_zkd("purge", server.config, "-n2", "--plan")[1]
-    assert purge("--count", "2")["removed"] == [names[2]]
+    assert "1 snapshot would" in run_zkd("purge", server.config, "--retain=2", "--plan")[1]
+    assert purge("--retain", "2")["removed"] == [names[2]]
 
     named = "--remove", taken[0].name, "--remove", names[4]
     assert_fails(run_zkd("purge", server.config, *named, "--remove", "../myid"), "not_found")

@@ -120,7 +120,7 @@ def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
         assert_error(run_zkd("leader", "move", 9, member.hosts)[1], "no_such_member", "1, 2, 3")
         assert doctor._ALONE in run_zkd("doctor", member.hosts)[1]
         to = leader % 3 + 1
-        status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
+        status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-w", 30)
         assert (status, json.loads(text)["leader"]) == (0, to)
         assert ensemble.leader() == to
 

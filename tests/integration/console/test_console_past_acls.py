@@ -129,7 +129,7 @@ def test_a_restore_to_an_open_state_does_not_open_the_time_between(
     alice.set_acls("/app", ALICE_ONLY)
     zxid = alice.set("/app", b"password").mzxid
     status, printed = run_zkd(
-        "restore", "--data", running.data_dir, "--path", "/app", "--to-zxid", hex(before)
+        "restore", "--data", running.data_dir, "--path", "/app", "--at", hex(before)
     )
     assert (status, alice.get_acls("/app")[0]) == (0, OPEN_ACL_UNSAFE), printed
     assert seen(running, "/app", zxid, "", *STRANGERS) == {"no_auth"}

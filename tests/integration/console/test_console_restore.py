@@ -80,9 +80,7 @@ def planned(api: Api, path: str, zxid: str, scope: str = "subtree") -> dict[str,
 
 
 def carry_out(api: Api, plan: Any) -> Answer:
-    query = {
-        name: plan[name] for name in ("path", "zxid", "scope", "op", "until") if plan.get(name)
-    }
+    query = {name: plan[name] for name in ("path", "zxid", "scope", "op") if plan.get(name)}
     return api.send("POST", "/restore", {"plan": plan["plan"]}, **query)
 
 
@@ -184,31 +182,10 @@ def test_an_undo_changes_only_what_its_operation_changed(client: KazooClient, al
         assert (client.get("/label/key")[0], client.get_acls("/label/key")[0]) == (b"old", acl)
     assert client.get_children("/label") == ["key"]
     assert alice.code("GET", "/restore", path="/label", zxid=zxid, op="x") == "bad_request"
-
-
-@pytest.mark.parametrize("op", ["create", "setData", "setAcl", "delete"])
-def test_the_undo_of_an_entry_leaves_the_changes_of_other_entries(
-    running: Server, client: KazooClient, alice: Api, op: str
-) -> None:
-    top, other = f"/entry-{op}", running.client(auth_data=[("digest", "alice:a")])
-    client.create(top)
-    for name in "abcd" if op != "create" else "":
-        client.create(f"{top}/{name}")
-    zxid = now(client)
-    for writer, name in ((client, "a"), (other, "b"), (client, "c"), (other, "d")):
-        path = f"{top}/{name}"
-        if op == "setAcl":
-            writer.set_acls(path, ALICE_ONLY)
-        elif op == "delete":
-            writer.delete(path)
-        else:
-            (writer.create if op == "create" else writer.set)(path, b"new")
-    entry = alice.get("/history/subtree", path=top)["changes"][1]
-    kind = {"scope": "missing"} if op == "delete" else {"op": op}
-    plan = alice.get("/restore", path=top, zxid=zxid, until=entry["zxid"], **kind)
-    done = carry_out(alice, plan).json
-    assert sorted(one["path"] for one in done["steps"]) == [f"{top}/a", f"{top}/c"]
-    assert alice.code("GET", "/restore", path=top, zxid=zxid, until=zxid) == "bad_request"
+    assert (
+        alice.code("GET", "/restore", path="/label", zxid=zxid, op="create", until=zxid)
+        == "bad_request"
+    )
 
 
 def undo_action(api: Api, path: str, **decisions: str) -> Any:

@@ -120,7 +120,7 @@ def test_a_refused_server_says_why(ensemble, tmp_path, fault, reason):
             file.write("servers:\n  member: {password: another}\n")
     else:
         ca = ensemble.directory if fault == "host" else tmp_path / "other"
-        zkd("tls", "init", ca, "--server", "wrong=192.0.2.4")
+        zkd("tls", "init", ca, "--member", "wrong=192.0.2.4")
         with (source / "zoo.cfg").open("a") as file:
             file.write(f"ssl.quorum.keyStore.location={ca / 'wrong.pem'}\n")
             file.write("ensemble.join=true\n")  # its reason must not hide the cause

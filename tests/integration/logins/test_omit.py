@@ -132,7 +132,9 @@ def test_the_commands_say_omitted(server: testing.Server, run_zkd: RunZkd) -> No
     before = client.exists("/token").mzxid
     client.set("/token", SECRET * 3)  # this write is still in the log
     found = objects(run_zkd("history", "/token", data, "--json", "--with-data"))
-    assert [(one["op"], one["bytes"], one.get("omitted"), "data" in one) for one in found] == [
+    assert [
+        (one["operation"], one["data_bytes"], one.get("omitted"), "data" in one) for one in found
+    ] == [
         ("create", 24, True, False),
         ("setData", 48, True, False),
         ("setAcl", None, None, False),

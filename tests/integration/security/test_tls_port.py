@@ -89,8 +89,8 @@ def test_a_subtree_over_tls(server: TlsServer, tmp_path: Path) -> None:
 
         file = tmp_path / "subtree.jsonl"
         assert zkd("subtree", "export", "/subtree", "--output", file).startswith("wrote 1001 ")
-        assert zkd("subtree", "import", file, "--to", "/subtree-2").startswith("1001 created")
-        assert zkd("subtree", "import", file, "--replace", "--to", "/subtree-2").endswith(
+        assert zkd("subtree", "import", file, "--into", "/subtree-2").startswith("1001 created")
+        assert zkd("subtree", "import", file, "--overwrite", "--into", "/subtree-2").endswith(
             "0 created, 0 changed, 0 deleted, 1001 unchanged\n"
         )
 

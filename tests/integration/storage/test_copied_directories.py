@@ -55,7 +55,7 @@ def config_file(path: Path, data_dir: Path, port: int) -> Path:
 @pytest.mark.parametrize(
     ("command", "code"),
     [
-        ("restore {} --path /app --to-zxid 2", "not_running"),
+        ("restore {} --path /app --at 2", "not_running"),
         ("sessions {}", "not_running"),
         ("shell -s {} delete /app/kept", "other_server"),
         ("status {}", "other_server"),

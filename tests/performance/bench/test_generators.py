@@ -229,10 +229,10 @@ def test_zkd_bench_without_a_server_says_where() -> None:
 
 
 def test_zkd_bench_prints_json_and_fails_on_wrong_answers() -> None:
-    options = ["--warmup", "0", "--keys", "50", "--depth", "4", "--json"]
+    options = ["--warmup", "0", "--keys", "50", "--outstanding", "4", "--json"]
     for fault, status in (("", 0), ("data", 1)):
         for server, seconds in attempts(fault, "/"):
-            command = [f"127.0.0.1:{server.port}", "--seconds", str(seconds), *options]
+            command = [f"127.0.0.1:{server.port}", "--duration", str(seconds), *options]
             done = CliRunner().invoke(bench.bench, command)
             found = json.loads(done.stdout)
             if found["ops"] and not server.fault:

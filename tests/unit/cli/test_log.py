@@ -124,11 +124,13 @@ def test_the_logs_of_apache_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixt
     config = tmp_path / "zoo.cfg"
     config.write_text(f"clientPort=2181\ndataDir={tmp_path}\n")
     assert dumped(capsys, config) == both
-    assert zxids(dumped(capsys, folder, "--from", "0x300000010")) == [0x300000010]
+    assert zxids(dumped(capsys, folder, "--since", "0x300000010")) == [0x300000010]
 
 
 def test_a_line_has_what_a_transaction_did(capsys: pytest.CaptureFixture[str]) -> None:
-    status, out, _ = run(capsys, "log", "dump", APACHE, "--from", "0x8", "--to", "0xc", "--data")
+    status, out, _ = run(
+        capsys, "log", "dump", APACHE, "--since", "0x8", "--until", "0xc", "--with-data"
+    )
     assert status == 0
     title, *lines = out.splitlines()
     assert " ".join(title.split()) == "Time Zxid Session Op Bytes Version Result Path"
@@ -158,21 +160,21 @@ def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
     write(tmp_path)
     every = range(1, 601)
     for options, wanted in (
-        (("--from", "0x10"), every[0xF:]),
-        (("--to", "0x10"), every[:0x10]),
-        (("--from", "0x10", "--to", "0x10"), [0x10]),
-        (("--from", "2026-01-01T00:00:10Z", "--to", "2026-01-01 00:00:11"), [10, 11]),
-        (("--from", "2026-01-01T01:00:10+01:00", "--to", "0xb"), [10, 11]),
+        (("--since", "0x10"), every[0xF:]),
+        (("--until", "0x10"), every[:0x10]),
+        (("--since", "0x10", "--until", "0x10"), [0x10]),
+        (("--since", "2026-01-01T00:00:10Z", "--until", "2026-01-01 00:00:11"), [10, 11]),
+        (("--since", "2026-01-01T01:00:10+01:00", "--until", "0xb"), [10, 11]),
         (("--since", "16", "--until", "0x11"), [16, 17]),
         (("--since", "2026-01-01T00:00:10Z", "--until", "2026-01-01 00:00:11 UTC"), [10, 11]),
         (("--since", "0s"), []),
         (("--until", "now"), every),
         (("--last", "3"), [598, 599, 600]),
-        (("--last", "1", "--to", "0x100"), [0x100]),
+        (("--last", "1", "--until", "0x100"), [0x100]),
         (("--last", "5", "--path", "/7"), [7]),
         (("--path", "/6"), [6]),
         (("--path", "/"), every),
-        (("--session", "0x100", "--to", "0x2"), [1, 2]),
+        (("--session", "0x100", "--until", "0x2"), [1, 2]),
         (("--session", "101"), []),
     ):
         assert zxids(dumped(capsys, tmp_path, *options)) == list(wanted), options
@@ -181,7 +183,7 @@ def test_a_part_of_the_log(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
 @pytest.mark.parametrize(
     "options",
     [
-        ("--from", "lately"),
+        ("--since", "lately"),
         ("--until", "0x"),
         ("--path", "app"),
         ("--session", "me"),
@@ -194,7 +196,7 @@ def test_wrong_options_are_refused(
     status, out, err = run(capsys, "log", "dump", APACHE, *options)
     assert (status, out) == (2, "")
     option, value = options
-    assert_error(err, "usage", option.replace("--from", "--since"), value)
+    assert_error(err, "usage", option, value)
 
 
 def test_what_is_no_log_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -222,11 +224,11 @@ def test_names_and_data_of_clients_stay_text(
         out = run(capsys, "log", command, tmp_path)[1]
         assert "/\\x1b[2J\\n\\u202e" in out
         assert "\x1b" not in out
-    out = run(capsys, "log", "dump", tmp_path, "--data")[1]
+    out = run(capsys, "log", "dump", tmp_path, "--with-data")[1]
     assert "\x1b" not in out
     assert "  data: \\x1b[31m\\n\n" in out
     assert "    /binary  data_base64: /wA=\n" in out
-    first, second = dumped(capsys, tmp_path, "--data")
+    first, second = dumped(capsys, tmp_path, "--with-data")
     assert first["operations"][0]["data"] == "\x1b[31m\n"
     assert second["operations"][0]["data_base64"] == "/wA="
     assert first["path"] == evil
@@ -367,7 +369,7 @@ def tree(folder: Path, *nodes: Node, zxid: int = 9) -> Path:
 
 
 def dumped_znodes(capsys: pytest.CaptureFixture[str], *arguments: object) -> dict[str, Any]:
-    status, out, err = run(capsys, "snapshot", "dump", "--json", "--data", *arguments)
+    status, out, err = run(capsys, "snapshot", "dump", "--json", "--with-data", *arguments)
     assert (status, err) == (0, "")
     return {one["path"]: one for one in map(json.loads, out.splitlines())}
 
@@ -409,7 +411,7 @@ def test_types_and_texts(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> 
         ("/c", None, CONTAINER_OWNER, None),
         ("/t", b"\xff", ttl_owner(5000), acl.READ_ONLY),
     )
-    status, out, _ = run(capsys, "snapshot", "dump", path, "--data")
+    status, out, _ = run(capsys, "snapshot", "dump", path, "--with-data")
     assert status == 0
     assert "\x1b" not in out
     assert "/\\x1b[2J\\n\\u202e\n  type = persistent\n" in out
@@ -470,20 +472,3 @@ def test_what_cannot_be_read_is_refused(tmp_path: Path, capsys: pytest.CaptureFi
     for arguments in (("dump", path), ("compare", path, path)):
         status, _, err = run(capsys, "snapshot", *arguments)
         assert_fails((status, err), "row_damaged", "/x")
-
-
-@pytest.mark.parametrize("word", ["dump", "compare"])
-def test_a_configuration_of_that_name_is_still_one(
-    word: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    assert cli.main(["snapshot", word]) == 2
-    of_the_subcommand = {"dump": "zkd-data", "compare": "Missing argument"}
-    assert of_the_subcommand[word] in capsys.readouterr().err
-    Path(word).write_text(f"dataDir={tmp_path / 'none'}\nclientPort=2181\n")
-    assert cli.main(["snapshot", word]) == 2
-    said = capsys.readouterr().err
-    assert_error(said, "no_data")
-    assert str(tmp_path / "none") in said
-    assert cli.main(["snapshot", "--json", "other"]) == 2
-    assert "other" in capsys.readouterr().err

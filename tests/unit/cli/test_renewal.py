@@ -88,7 +88,7 @@ def test_a_session_that_only_the_log_has_ends_too() -> None:
         + "".join(f"server.{sid}=127.0.0.1:{sid}1:{sid}2\n" for sid in (1, 2, 3))
     )
     Path("old/myid").write_text("1\n")
-    assert zkd("import", "old", "--config", "zoo.cfg") == 0
+    assert zkd("import", "old", "-s", "zoo.cfg") == 0
     assert zkd("restore", "member/tree-1.db", "zoo.cfg", "--replace") == 0
     with closing(LogReader(Path("member") / LOG_NAME)) as log:
         assert log.body(1) == txn.HEADER.pack(SESSION, 0, 1, 5, Op.CREATE_SESSION) + int_(1)
@@ -300,10 +300,10 @@ def test_a_crash_of_an_undo_does_not_keep_the_sessions(then: str) -> None:
     assert sessions() == {SESSION: TIMEOUT_MS if then == "restore" else ENDED_SESSION_MS}
 
 
-@pytest.mark.parametrize(("option", "moment"), [("--at", "2"), ("--at", "now"), ("--to-zxid", "2")])
-def test_a_moment_of_the_history_is_restored(option: str, moment: str, capsys) -> None:
+@pytest.mark.parametrize("moment", ["2", "now"])
+def test_a_moment_of_the_history_is_restored(moment: str, capsys) -> None:
     capsys.readouterr()
-    assert zkd("restore", DATA, "--data", "new", option, moment, "--json") == 0
+    assert zkd("restore", DATA, "--data", "new", "--at", moment, "--json") == 0
     restored = json.loads(capsys.readouterr().out)
     assert restored["snapshot_zxid"] == ("0x3" if moment == "now" else "0x2")
 

@@ -53,11 +53,9 @@ ONLY_BY_OPTION = {
     "ensemble remove", "ensemble replace", "migrate",
 }  # fmt: skip
 """Their own arguments leave no place for SERVER."""
-DATA_IS_A_FLAG = {"history", "diff", "log dump", "snapshot dump"}
 STATUS_1_WITHOUT_A_SERVER = {"status", "top", "shell", "ensemble status", "doctor all"}
 WITHOUT_JSON = {
     "serve", "container run", "help", "config keys", "config sample", "subtree export",
-    "history callers",
 }  # fmt: skip
 """They run a server, or their output is a document with a format of its own."""
 
@@ -78,7 +76,7 @@ def options_of(command: click.Command) -> list[click.Option]:
 
 
 def visible(option: click.Option) -> list[str]:
-    return [] if option.hidden else getattr(option, "visible", option.opts)
+    return [] if option.hidden else option.opts
 
 
 def spellings(name: str) -> set[str]:
@@ -131,8 +129,7 @@ def test_the_server_is_taken_in_one_way(name, workstation, monkeypatch) -> None:
     monkeypatch.setattr(options, "Target", stop)
     assert named_by() == (None, None, None, None), "the default is left to the Target"
     assert named_by("-s", "a:1") == named_by("--server", "a:1") == ("a:1", None, None, None)
-    if name not in DATA_IS_A_FLAG:
-        assert named_by("--data", "d", "--log-dir", "l") == (None, Path("d"), Path("l"), None)
+    assert named_by("--data", "d", "--log-dir", "l") == (None, Path("d"), Path("l"), None)
     profile = workstation / "profile"
     profile.write_text("servers=a:1\n")
     profile.chmod(0o600)
@@ -312,14 +309,6 @@ def test_what_is_not_a_duration(text) -> None:
 
 def test_every_command_with_a_result_has_json() -> None:
     assert {name for name in COMMANDS if "--json" not in spellings(name)} == WITHOUT_JSON
-
-
-def test_older_spellings_are_hidden(capsys) -> None:
-    for name, command in COMMANDS.items():
-        older = {old for one in options_of(command) for old in one.opts if old not in visible(one)}
-        assert cli.main([*name.split(), "--help"]) == 0
-        shown = set(re.findall(r"(?<![\w-])--?[a-z][\w-]*", capsys.readouterr().out))
-        assert older & shown == set(), name
 
 
 # -- help ------------------------------------------------------------------------------------------

@@ -46,20 +46,6 @@ def test_a_plugin_is_found_by_its_metadata_and_loaded(make_plugin: Any) -> None:
     assert not plugins.auth[0].source.shipped
 
 
-def test_a_shipped_plugin_is_used_once_beside_the_metadata_of_an_older_version(
-    make_plugin: Any,
-) -> None:
-    (new,) = make_plugin("auth.token", GOOD_AUTH, dist="zkd-server", version="0.2.0")
-    points = make_plugin("auth.token", GOOD_AUTH, dist="zkd", version="0.1.0", module=new.value)
-    assert len(points) == 2
-    plugins = loader.load({}, "frontend", points)
-    assert plugins.refused == []
-    assert [str(loaded.source) for loaded in plugins.auth] == [
-        "plugin auth.token (zkd-server 0.2.0)"
-    ]
-    assert plugins.auth[0].source.shipped
-
-
 def test_plugins_of_other_processes_are_not_imported(make_plugin: Any) -> None:
     points = make_plugin("auth.token", GOOD_AUTH)
     for role in ("admin", "snapshot"):

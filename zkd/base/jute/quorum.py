@@ -191,7 +191,7 @@ def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
 
 class PacketDecoder:
     """Splits the quorum port's stream into packets; a length above `limit` raises Malformed. A raw
-    snapshot may follow a SNAP packet, so decoding pauses there until `take_rest` or `go_on`."""
+    snapshot may follow a SNAP packet, so decoding pauses there until `take_rest`."""
 
     __slots__ = (
         "_data_end",
@@ -243,10 +243,6 @@ class PacketDecoder:
         self._held, self.held_bytes, self._need, self._data_end = [], 0, 1, 0
         self.stopped = False
         return rest
-
-    def go_on(self, data: bytes = b"") -> list[Packet]:
-        """Resume decoding packets after a SNAP, with the buffered bytes and then `data`."""
-        return self.feed(self.take_rest() + data)
 
     def _hold(self, piece: Any) -> None:
         """Keep bytes of an incomplete packet. Short pieces are joined, to bound their number."""

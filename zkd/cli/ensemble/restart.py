@@ -34,8 +34,8 @@ _one_at_a_time = options.together(
         help="Command that restarts a server; {host} and {id} are substituted. [default: "
         f"{BY_SSH}; without ssh for this host]",
     ),
-    options.option(
-        "--rollback", "undo", old=["--undo"], metavar="COMMAND",
+    click.option(
+        "--rollback", "undo", metavar="COMMAND",
         help="Command that reverts your change, such as a new configuration, on a server that "
         "does not come back. The server is then restarted again. {host} and {id} are substituted.",
     ),

@@ -198,14 +198,6 @@ class OwnSettings:
         "/secrets,/app/keys.",
         note="The log, the tree, snapshots and backups still contain the values.",
     )
-    history_ask: str = own(
-        "history.ask",
-        kinds.TEXT,
-        "",
-        "Shell command that `zkd history` runs to look up clients that are still unknown on member "
-        "{id} on {host}, for example: ssh {host} zkd history callers.",
-        reloadable=True,
-    )
     reserve_bytes: int = own(
         "reserve.bytes",
         kinds.BYTES,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
@@ -12,7 +12,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.ops.archive import lineage, times
-from zkd.ops.archive.callers import Caller, Callers, certain_callers
+from zkd.ops.archive.callers import Callers, certain_callers
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.omitting import is_same_transaction
 from zkd.ops.archive.packing import Damaged
@@ -171,18 +171,6 @@ class ArchiveHistory:
                     _add_callers(segment, other)
                 yield segment
             done.append((timeline, span))
-
-    def callers(self, zxids: Iterable[int]) -> Iterator[Caller]:
-        """The callers that may have sent the transactions with these zxids."""
-        wanted = sorted(set(zxids))
-        senders = Callers()
-        for timeline in self.timelines:
-            done = -1
-            for zxid in wanted:
-                if zxid > done and (segment := next(timeline.segments(zxid - 1, wanted[-1]), None)):
-                    done = segment.last
-                    senders.widen(certain_callers(segment.callers, done))
-        return iter(senders)
 
     # -- moments -------------------------------------------------------------------------------
 

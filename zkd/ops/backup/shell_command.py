@@ -34,11 +34,6 @@ class ShellCommand:
     key: str
     text: str
     timeout_ms: int
-    timeout_hint: str = (
-        "check that the destination is responding; if it is slow, increase backup.timeout. A "
-        "command that retries silently hides the error: limit its retries (rclone: "
-        "--low-level-retries 2)"
-    )
 
     @contextlib.contextmanager
     def output(
@@ -123,7 +118,9 @@ class _Output(io.RawIOBase):
             elif time.monotonic() - since > self._command.timeout_ms / 1000:
                 raise self._error(
                     f"made no progress for {show_ms(self._command.timeout_ms)} and was terminated",
-                    self._command.timeout_hint,
+                    "check that the destination is responding; if it is slow, increase "
+                    "backup.timeout. A command that retries silently hides the error: limit its "
+                    "retries (rclone: --low-level-retries 2)",
                 )
 
     def _ready(self, within_s: float) -> list[int]:

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.base.system import network
 from zkd.config import load, running
 from zkd.config.holder import tls_port
 from zkd.ops.client.addresses import (
@@ -44,7 +43,6 @@ PASSWORD: Final = "ZKD_PASSWORD"
 _WITHOUT_TOKEN: Final = ("auth", "digest", "ensemble", "ip", "ldap", "sasl", "world", "x509")
 """The schemes that take no token. In any other scheme, an empty credential is read like a
 password."""
-_PORT_WITHIN_S: Final = 1.0
 Login = tuple[str, str]
 
 
@@ -134,11 +132,7 @@ class Access:
                 return port
         if not self.secure:
             return DEFAULT_PORT
-        if listed:
-            return listed[0][1]
-        # Until 0.3.0 the default was 2181 with TLS, too. Servers that have TLS there stay usable.
-        is_old = _refuses(host, DEFAULT_TLS_PORT) and _refuses(host, DEFAULT_PORT) is False
-        return DEFAULT_PORT if is_old else DEFAULT_TLS_PORT
+        return listed[0][1] if listed else DEFAULT_TLS_PORT
 
     def _listed(self, port: int) -> list[tuple[str, int]]:
         """The addresses in the profile; `port` stands for a missing one."""
@@ -355,14 +349,3 @@ def _password(user: str, ask: bool) -> str | None:
 
 def _names(line: ServerLine) -> list[str]:
     return [address.host for address in line.addresses]
-
-
-def _refuses(host: str, port: int) -> bool | None:
-    """Whether a port refuses connections; None if the host does not answer."""
-    try:
-        network.connect(host, port, _PORT_WITHIN_S).close()
-    except ConnectionRefusedError:
-        return True
-    except OSError:
-        return None
-    return False

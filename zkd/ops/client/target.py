@@ -384,7 +384,7 @@ def _is_among(path: Path, servers: str) -> bool:
 
 
 def _hides_default_port(config: Config) -> bool:
-    """Whether another server listens at localhost:2181, which was the default until 0.3.0."""
+    """Whether another server listens at localhost:2181, where a ZooKeeper client connects."""
     is_own = addresses.DEFAULT_PORT in (config.listen_port, config.secure_listen_port)
     return not is_own and _is_default_port_taken()
 

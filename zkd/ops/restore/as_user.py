@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -123,11 +123,10 @@ class Reducer:
 
     def __init__(
         self, user: User, present: RowSource, past: RowSource, settings: TreeSettings, top: str,
-        *, only_missing: bool, op: str | None = None, only: Container[str] | None = None,
+        *, only_missing: bool, op: str | None = None,
     ) -> None:  # fmt: skip
         """Prepare to reduce a restore of the subtree `top`. `op` is one of UNDOABLE, or None to
-        undo all operations. `only` has the znodes that may be written, or is None for all."""
-        self._only = only
+        undo all operations."""
         self._op = op
         self._user = user
         self._present = present
@@ -180,9 +179,7 @@ class Reducer:
         """The user's part of a plan. `past_ephemerals`: the ephemeral znodes of the past tree."""
         for path, group in groupby(plan.parts(), rewrite.path_of):
             parts = list(group)
-            if self._only is not None and path not in self._only:
-                self._occupied.add(parent_and_name(path)[0])
-            elif parts[0][:1] == rewrite.CREATE:
+            if parts[0][:1] == rewrite.CREATE:
                 if self._op is None:  # `leaves` is not asked about missing ancestors
                     self._create(path)
             elif parts[0][:1] == rewrite.DELETE:

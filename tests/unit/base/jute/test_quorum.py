@@ -199,7 +199,7 @@ def test_behind_a_snap_nothing_is_a_packet_until_told() -> None:
     assert decoder.feed(after[9:12]) == []
     rest = decoder.take_rest()
     assert rest == b"stream" + after[:12]
-    assert decoder.go_on(rest[6:]) == []
+    assert decoder.feed(rest[6:]) == []
     assert decoder.feed(after[12:]) == [(Kind.NEW_LEADER, 1 << 32, b"version=0", None)]
 
 

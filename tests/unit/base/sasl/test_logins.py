@@ -93,7 +93,7 @@ def test_users_are_added_listed_and_removed(tmp_path: Path) -> None:
     path = tmp_path / "users.yaml"
     run("users", "add", path, "ann", said="secret\n")
     run("users", "add", path, "jörg", said="größer\n")
-    run("users", "add", "--server", path, "member", said="secret\n")
+    run("users", "add", "--for-servers", path, "member", said="secret\n")
     assert path.stat().st_mode & 0o777 == 0o600
     assert "secret" not in path.read_text()
     found = users.read(path)
@@ -105,7 +105,7 @@ def test_users_are_added_listed_and_removed(tmp_path: Path) -> None:
     assert re.search(r"member .*own login", run("users", "list", path))
     assert "changed ann" in run("users", "add", path, "ann", said="other\n")
     run("users", "remove", path, "ann")
-    run("users", "remove", "--server", path, "member")
+    run("users", "remove", "--for-servers", path, "member")
     listed = run("users", "list", "--json", path)
     assert listed == '{"clients": ["j\\u00f6rg"], "servers": [], "login": null}\n'
 

@@ -73,7 +73,6 @@ def test_a_shorter_copy_in_another_timeline_hides_nothing(store, names):
     put_segment(store, names[0], segment(0, 3, caller(1, OPEN)))
     put_segment(store, names[1], segment(0, 3, caller(1, 1)))
     assert servers(store) == [2, 2, 2]
-    assert list(ArchiveHistory(timelines(store), "").callers([1, 3])) == [caller(1, 3)]
 
 
 def test_the_journal_keeps_how_far_it_has_collected(store, monkeypatch):

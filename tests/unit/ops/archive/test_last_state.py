@@ -430,7 +430,7 @@ def test_a_restore_prints_what_it_has_chosen(
     first = machine.backup().timeline
     machine.install(machine.version, successor(machine, 2)).write(site.clock)
     second = machine.backup().timeline
-    restore = ["restore", str(site.to), "--to-zxid", "2", "--data"]
+    restore = ["restore", str(site.to), "--at", "2", "--data"]
     assert cli.main([*restore, str(site.path())]) == 0
     lines = capsys.readouterr().out.splitlines()
     when = "2027-01-15T08:00:20.000Z"
@@ -459,7 +459,7 @@ def test_a_fork_that_goes_back_to_before_the_fork_stays_a_fork(site: Site) -> No
         recording.seal(server, ServerOrigin("", ""))
     machine.purge()
     machine.rename(named(2, machine.ensemble.forked()))
-    assert cli.main(["restore", "--data", str(machine.data), "--to-zxid", "2", "--replace"]) == 0
+    assert cli.main(["restore", "--data", str(machine.data), "--at", "2", "--replace"]) == 0
     renewed = replace(identity.read(machine.data), floor=0)
     assert renewed == EnsembleIdentity(former=(named(2).id,), copy_of=(named(1).id,))
 

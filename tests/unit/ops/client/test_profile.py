@@ -98,12 +98,10 @@ def test_a_profiles_login_goes_in_the_clear_only_to_its_servers() -> None:
         assert [access.for_session(one)[1] for one in ("a:1", "c:1")] == [login, ()]
 
 
-def test_a_host_without_a_port(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_host_without_a_port() -> None:
     assert Access(given="a,[::1]/app").hosts == "a:2181,[::1]:2181/app"
     assert Access(given="b,c", named=Profile(None, "a:1,b:2", ca="ca.pem")).hosts == "b:2,c:1"
-    closed = {("new", 2181), ("old", 2281), ("down", 2181), ("down", 2281)}
-    monkeypatch.setattr("zkd.ops.client.access._refuses", lambda *address: address in closed)
-    assert Access(given="new,old,down", ca="ca.pem").hosts == "new:2281,old:2181,down:2281"
+    assert Access(given="a", ca="ca.pem").hosts == "a:2281"
 
 
 def test_another_file_with_the_name_of_a_profile_is_ignored(tmp_path: Path) -> None:

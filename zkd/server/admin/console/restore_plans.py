@@ -19,10 +19,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.ops.archive import scanning
-from zkd.ops.archive.changes import ChangeFinder, keys_of
 from zkd.ops.archive.replay import tree_at
-from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.restore import consequences, live
 from zkd.ops.restore.actions import WriteRange, read_name
@@ -61,33 +58,28 @@ PLAN_WITHIN_S: Final = 20
 @dataclass(frozen=True, slots=True)
 class Wish:
     """The request to return `path` to its state just after `zxid`. `scope` is one of SCOPES.
-    `op`: one of UNDOABLE, to undo only the changes of this operation. `until`: the last zxid of
-    an entry of the subtree's changes, to write only the znodes of that entry. With `action`, the
-    request is to undo that action instead, which begins just after `zxid`."""
+    `op`: one of UNDOABLE, to undo only the changes of this operation. With `action`, the request
+    is to undo that action instead, which begins just after `zxid`."""
 
     path: str
     zxid: int
     scope: str
     op: str | None
-    until: int | None
     action: Sequence[WriteRange] = ()
 
     @classmethod
     def of(cls, call: Call) -> Wish:
         """The arguments of a call. Raises ApiError."""
+        if call.text("until"):  # to ignore it would restore more than the caller has asked for
+            raise ApiError("bad_request", "`until` is not supported. Use `action`.")
         if call.text("action"):
-            if any(map(call.text, ("zxid", "scope", "op", "until"))):
-                raise ApiError(
-                    "bad_request", "`action` conflicts with `zxid`, `scope`, `op` and `until`."
-                )
+            if any(map(call.text, ("zxid", "scope", "op"))):
+                raise ApiError("bad_request", "`action` conflicts with `zxid`, `scope` and `op`.")
             if (ranges := read_name(call.text("action"))) is None:
                 raise ApiError("bad_request", "`action` must be an action of /history/subtree.")
-            return cls(call.path(), ranges[0].first - 1, SUBTREE, None, None, ranges)
+            return cls(call.path(), ranges[0].first - 1, SUBTREE, None, ranges)
         scope, op = call.text("scope") or SUBTREE, call.text("op") or None
-        until = call.hexadecimal("until") if call.text("until") else None
-        wish = cls(call.path(), call.hexadecimal("zxid"), scope, op, until)
-        if until is not None and op is None and scope != MISSING:
-            raise ApiError("bad_request", "`until` requires `op` or `scope=missing`.")
+        wish = cls(call.path(), call.hexadecimal("zxid"), scope, op)
         if op is not None and (op not in UNDOABLE or scope == MISSING):
             text = f"`op` must be one of {', '.join(UNDOABLE)}, and conflicts with `scope=missing`."
             raise ApiError("bad_request", text)
@@ -171,7 +163,6 @@ def make(call: Call, wish: Wish) -> Planned:
     with past.opened(call.config, committed, limits.check_tree) as timeline:
         point = past.point_at(timeline, wish.zxid)
         settings = call.console.settings
-        only = None if wish.until is None else _of_entry(timeline, limits, wish.until)
         with tree_at(
             point,
             settings,
@@ -181,26 +172,12 @@ def make(call: Call, wish: Wish) -> Planned:
             flush_bytes=call.bytes_max // 2,
         ) as reader:
             then = _Limited(reader, limits)
-            plan, warnings = _compare(call, then, point.zxid, shows_deleted, only)
+            plan, warnings = _compare(call, then, point.zxid, shows_deleted)
         return Planned(plan, point.time_ms(), shows_deleted, warnings)
 
 
-def _of_entry(timeline: ServerTimeline, limits: Limits, until: int) -> set[str]:
-    """The znodes that the session of the transaction `until` has changed since the wish's zxid.
-    A deleted znode cannot return without its ancestors, so they are included."""
-    wish, session = limits.wish, None
-    paths: set[str] = set()
-    for part in scanning.parts(timeline, wish.zxid, until, keys_of(wish.path, recursive=True)):
-        limits.check_time()
-        for change in reversed(list(ChangeFinder(wish.path, recursive=True).changes(part))):
-            session = change.session if session is None else session
-            if (change.session, change.op) == (session, wish.op or "delete"):
-                paths.update([change.path, *(() if wish.op else above(change.path))])
-    return paths
-
-
 def _compare(
-    call: Call, then: _Limited, zxid: int, shows_deleted: bool, only: set[str] | None
+    call: Call, then: _Limited, zxid: int, shows_deleted: bool
 ) -> tuple[UserPlan, Warnings]:
     config, settings, limits = call.config, call.console.settings, then.limits
     path, only_missing = limits.wish.path, limits.wish.scope == MISSING
@@ -227,7 +204,7 @@ def _compare(
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
         reducer = Reducer(
-            user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op, only=only
+            user, now, then, settings, path, only_missing=only_missing, op=limits.wish.op
         )
         ephemerals = (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL)
         request = live.Request(config, path, only_missing, False, False, keeps_types=True)

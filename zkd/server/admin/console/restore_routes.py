@@ -73,7 +73,6 @@ def _described(wish: Wish, planned: Planned) -> Json:
         "zxid": hexadecimal(wish.zxid),
         "scope": wish.scope,
         "op": wish.op,
-        "until": None if wish.until is None else hexadecimal(wish.until),
         "time_ms": planned.time_ms,
         "plan": planned.plan.fingerprint(wish.zxid),
         "shows_deleted": planned.shows_deleted,

@@ -96,8 +96,7 @@ def _health() -> Json:
     busy = {"description": "The admin process is too busy to check. Do not restart the server."}
     liveness = _operation(
         "livez",
-        "Liveness check. Status 200 means that the server does not need a restart. "
-        "Alias: /healthz.",
+        "Liveness check. Status 200 means that the server does not need a restart.",
         "health",
         responses={
             "200": _response("The server is alive.", alive),
@@ -168,7 +167,6 @@ FIELDS: Final = {
     "minutes": ("integer", "How far the samples reach back: 1 to 1440, by default 10."),
     "zxid": ("string", "A zxid, such as 0x1a2b."),
     "op": ("string", "`delete` lists only deletions."),
-    "until": ("string", "The last zxid of an entry of /history/subtree, to undo only that entry."),
     "action": ("string", "The `action` of an entry of /history/subtree, to undo it."),
     "conflicts": ("string", "The state that the conflicts of an action get: newer or older."),
     "older": ("string", "The paths whose conflicts get the older state, one on each line."),

@@ -50,7 +50,6 @@ def _own_routes(config: Config) -> Iterator[Route]:
     url = "/" + config.admin_command_url.strip("/")
     for path, name, plain in (
         ("/livez", "livez", answers.LiveHandler),
-        ("/healthz", "livez", answers.LiveHandler),
         ("/readyz", "readyz", answers.ReadyHandler),
         ("/openapi.json", "openapi", answers.DescriptionHandler),
         (url, "commands", answers.IndexHandler),
