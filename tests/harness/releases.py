@@ -1,64 +1,93 @@
-"""Earlier releases: the data directories that they have written (tests/vectors/folders), and their
+"""Earlier releases: the records of what they have stored (tests/vectors/folders), and their
 sources from the repository's history."""
 
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import tarfile
+import tempfile
 import tomllib
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from tests.harness import wire
-from tests.harness.trees import CONFIG, read_tree
+from tests.harness.trees import CONFIG, Tree, read_tree
 from tests.harness.wire import RAW_STAT
-from zkd.storage.treefile.reader import open_tree
+from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.testing.throwaway import Server
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat
 
 FOLDERS = Path(__file__).parents[1] / "vectors" / "folders"
+FIRST_WITH = {"history": (0, 2), "reconfig": (0, 2), "omit": (1, 0), "others' callers": (1, 0)}
+"""The first release that stores each of these. Backups came with the history."""
+LARGE, OMITTED = "/large", "/secret"
+"""The znodes of a record that have a large value, and one that the members' histories omit."""
+SPECIALS = {"/app/container": None, "/app/ttl": 3_600_000, "/brief": 3000}
+"""A record's container, and its TTLs in ms. A child keeps the first two, whatever the date."""
 
 
-def unpack_data(name: str, target: Path) -> dict[str, Any]:
-    """Put the data directory of one archive at `target`; what its clients have seen."""
-    with tarfile.open(FOLDERS / f"{name}.tar.xz") as archive:
-        seen: dict[str, Any] = json.load(archive.extractfile("seen.json"))  # type: ignore[arg-type]
-        if hasattr(tarfile, "data_filter"):  # Python 3.12, and later releases of 3.11
-            archive.extraction_filter = tarfile.data_filter
-        archive.extractall(target.parent)
-    (target.parent / "data").rename(target)
-    return seen
+def has(version: str, feature: str) -> bool:
+    return tuple(map(int, version.split("."))) >= FIRST_WITH[feature]
 
 
-def expected(seen: dict[str, Any]) -> dict[str, Any]:
-    """The recorded tree."""
-    return {path: node for path, node in seen["tree"].items() if path != CONFIG}
-
-
-def tree_of(server: Server) -> dict[str, Any]:
-    """The tree of a running server, in the form of `expected`."""
+def plain(tree: Tree) -> dict[str, Any]:
+    """A tree in the form of a record: the data, the stat and the ACL of each path."""
     return {
         path: [None if node.data is None else node.data.hex(), list(node.stat), node.acl.hex()]
-        for path, node in read_tree((server.host, server.port)).items()
+        for path, node in tree.items()
         if path != CONFIG
     }
 
 
+def unpack_record(version: str, name: str, folder: Path) -> dict[str, Any]:
+    """Unpack the directories whose names begin with `name`; what the server's clients have seen.
+    tests/vectors/folders/record.py describes both."""
+    with tarfile.open(FOLDERS / f"{version}.tar.xz") as archive:
+        if hasattr(tarfile, "data_filter"):  # Python 3.12, and later releases of 3.11
+            archive.extraction_filter = tarfile.data_filter
+        wanted = (one for one in archive if one.name.startswith((name, "seen.json")))
+        archive.extractall(folder, wanted)
+    servers = json.loads((folder / "seen.json").read_text())
+    seen: dict[str, Any] = next(servers[one] for one in servers if one.startswith(name))
+    for point in seen["points"]:
+        for node in point["tree"].values():
+            node[0] = seen["values"][node[0]]
+    return seen
+
+
+def unpack_data(name: str, target: Path) -> dict[str, Any]:
+    """Put a data directory of the first release at `target`; the tree that its clients saw."""
+    with tempfile.TemporaryDirectory() as folder:
+        tree: dict[str, Any] = unpack_record("0.1.0", name, Path(folder))["points"][-1]["tree"]
+        shutil.move(Path(folder, name, "data"), target)
+    return tree
+
+
+def tree_of(server: Server) -> dict[str, Any]:
+    """The tree of a running server, in the form of a record."""
+    return plain(read_tree((server.host, server.port)))
+
+
 def stored_tree(data_dir: Path) -> dict[str, Any]:
-    """The tree in the files of a stopped server, in the form of `expected`."""
+    """The tree in the files of a stopped server, in the form of a record."""
     with closing(open_tree(data_dir, data_dir, cache_bytes=1 << 20)) as reader:
-        return {
-            path: [
-                None if data is None else data.hex(),
-                list(RAW_STAT.unpack(client_stat(stat, TreeSettings()))),
-                (acl or wire.acls(wire.OPEN)).hex(),
-            ]
-            for path, data, stat, acl in reader.nodes()
-            if path != CONFIG
-        }
+        return nodes_of(reader)
+
+
+def nodes_of(reader: TreeReader) -> dict[str, Any]:
+    return {
+        path: [
+            None if data is None else data.hex(),
+            list(RAW_STAT.unpack(client_stat(stat, TreeSettings()))),
+            (acl or wire.acls(wire.OPEN)).hex(),
+        ]
+        for path, data, stat, acl in reader.nodes()
+        if path != CONFIG
+    }
 
 
 ROOT = Path(__file__).resolve().parents[2]

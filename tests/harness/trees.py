@@ -44,7 +44,9 @@ def _buffer(body: bytes, at: int) -> tuple[bytes | None, int]:
     return (None, at) if length < 0 else (body[at : at + length], at + length)
 
 
-class _Reader(Client):
+class Reader(Client):
+    """A session that reads whole trees."""
+
     def many(self, requests: list[tuple[int, str]]) -> list[bytes]:
         """The bodies of the replies to reads of paths, in order."""
         bodies = []
@@ -61,17 +63,27 @@ class _Reader(Client):
                 bodies.append(reply[16:])
         return bodies
 
+    def tree(self, without: str = "") -> Tree:
+        tree: Tree = {}
+        level = ["/"]
+        while level:
+            found = dict(zip(level, _nodes(self, level), strict=True))
+            tree |= found
+            level = [f"{p.rstrip('/')}/{c}" for p, node in found.items() for c in node.children]
+            level = [path for path in level if path != without]
+        return tree
+
 
 def _body(op: int, path: str) -> bytes:
     return wire.text(path) if op in (wire.GET_ACL, wire.SYNC) else wire.watched(path)
 
 
-def _connected(host: str, port: int) -> _Reader:
+def _connected(host: str, port: int) -> Reader:
     """A server that has just lost its leader serves again soon."""
     end = time.monotonic() + 20.0
     while True:
         try:
-            return _Reader(port, 30.0, host)
+            return Reader(port, 30.0, host)
         except ConnectionError:
             if time.monotonic() > end:
                 raise
@@ -84,20 +96,13 @@ def read_tree(address: tuple[str, int], without: str = "") -> Tree:
     try:
         reader.call(wire.AUTH, wire.auth(*READER))
         reader.call(wire.SYNC, wire.text("/"))
-        tree: Tree = {}
-        level = ["/"]
-        while level:
-            found = dict(zip(level, _nodes(reader, level), strict=True))
-            tree |= found
-            level = [f"{p.rstrip('/')}/{c}" for p, node in found.items() for c in node.children]
-            level = [path for path in level if path != without]
-        return tree
+        return reader.tree(without)
     finally:
         with contextlib.suppress(ConnectionError, wire.ServerSilent):
             reader.close()
 
 
-def _nodes(reader: _Reader, paths: list[str]) -> Iterator[Node]:
+def _nodes(reader: Reader, paths: list[str]) -> Iterator[Node]:
     ops = (wire.GET_DATA, wire.GET_ACL, wire.GET_CHILDREN)
     bodies = iter(reader.many([(op, path) for path in paths for op in ops]))
     for _ in paths:

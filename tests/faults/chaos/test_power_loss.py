@@ -327,7 +327,7 @@ def test_import(disk: Disk) -> None:
 
 
 def test_migration_of_format_1(disk: Disk) -> None:
-    seen = releases.unpack_data("killed", disk.directory / "data")
+    tree = releases.unpack_data("killed", disk.directory / "data")
     settings = {"maxSessionTimeout": "600000"}
     with server_on(disk, settings) as server, FileSteps(disk, SEED, ROUNDS) as steps:
         server.spawn(steps.environment)
@@ -336,7 +336,7 @@ def test_migration_of_format_1(disk: Disk) -> None:
         assert "storage.migrated old=1 new=2" in server.log.read_text()
         for _ in steps.losses():
             with recovered(server):
-                assert releases.tree_of(server) == releases.expected(seen)
+                assert releases.tree_of(server) == tree
 
 
 # -- a member, step by step ------------------------------------------------------------------------

@@ -1,7 +1,4 @@
-"""Folders that earlier versions of zkd have written, opened by this one (tests/vectors/folders).
-
-Each opens whole: every znode with its data, stat and ACL, and every session.
-"""
+"""The migration of a data directory of the first release. test_records.py checks its content."""
 
 from __future__ import annotations
 
@@ -12,16 +9,15 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.errors import codes_in
-from tests.harness.releases import expected, tree_of, unpack_data
+from tests.harness.releases import tree_of, unpack_data
 from tests.harness.waiting import until
 from tests.harness.wire import Client
-from zkd import cli, testing
+from zkd import cli
 from zkd.ops.client.server_status import inquire
 from zkd.testing.members import Ensemble, Member
 from zkd.testing.throwaway import Server
 
 OLD = {"log.db", "log.db-wal", "log.db-shm", "log.mark"}
-MINE = "/mine"
 
 
 def create(server: Server, path: str) -> dict[str, Any]:
@@ -33,73 +29,38 @@ def create(server: Server, path: str) -> dict[str, Any]:
     return {path: None}
 
 
-@pytest.mark.parametrize("name", ["stopped", "killed"])
-def test_a_server_goes_on_with_the_folder_of_the_first_version(name: str, tmp_path: Path) -> None:
-    data = tmp_path / "zkd"
-    seen = unpack_data(name, data)
-    assert {path.name for path in data.iterdir()} & OLD
-    settings = {"dataDir": data, "maxSessionTimeout": 600_000}  # no extendedTypesEnabled
-    with testing.server(settings) as server:
-        assert tree_of(server) == expected(seen)
-        assert "storage.migrated old=1 new=2" in server.log.read_text()
-        for session, password, timeout_ms in seen["sessions"]:
-            client = Client(
-                server.port, session=session, password=bytes.fromhex(password), timeout_ms=600_000
-            )
-            assert (client.session.session, client.session.timeout_ms) == (session, timeout_ms)
-            client.close()
-        assert MINE not in tree_of(server), "it was the ephemeral of one of them"
-        server.restart()
-        assert MINE not in tree_of(server)
-    assert not {path.name for path in data.iterdir()} & OLD
-    assert cli.main(["check", "--data", str(data)]) == 0
-
-
-def test_a_snapshot_of_the_first_version_is_restored(tmp_path: Path) -> None:
-    seen = unpack_data("stopped", tmp_path / "zkd")
-    (snapshot,) = (tmp_path / "zkd" / "snapshots").glob("snapshot.*.zkd")
-    data = tmp_path / "new"
-    assert cli.main(["restore", str(snapshot), "--data", str(data), "--keep-sessions"]) == 0
-    with testing.server({"dataDir": data}) as server:
-        assert tree_of(server) == expected(seen)
-
-
 def test_a_long_migration_tells_how_far_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It lasts some seconds here, so that there is somebody to ask."""
     data = tmp_path / "zkd"
-    seen = unpack_data("stopped", data)
+    tree = unpack_data("stopped", data)
     monkeypatch.setenv("ZKD_FAILPOINTS", "migration.written=sleep:2;migration.proven=sleep:2")
     server = Server({"dataDir": data})
     try:
         with server.beginning():
             told = "Migrating the data to storage format 2: "
             until(lambda: told in (inquire(server.hosts, 3.0).error or ""))
-        assert tree_of(server) == expected(seen)
+        assert tree_of(server) == tree
+        assert "storage.migrated old=1 new=2" in server.log.read_text()
     finally:
         server.close()
+    assert not {path.name for path in data.iterdir()} & OLD
 
 
 class Refilled(Ensemble):
     """Three servers, each with a copy of the same member's folder."""
 
-    seen: dict[str, Any]
+    tree: dict[str, Any]
 
     def _made(self, ports: list[int]) -> dict[int, Member]:
         made = super()._made(ports)
         for sid, member in made.items():
             (member.data_dir / "myid").unlink()
             member.data_dir.rmdir()
-            self.seen = unpack_data("member", member.data_dir)
+            self.tree = unpack_data("member-1", member.data_dir)
             (member.data_dir / "myid").write_text(f"{sid}\n")
         return made
-
-
-def test_members_go_on_with_the_folder_of_the_first_version() -> None:
-    with Refilled(3) as ensemble:
-        for member in ensemble.members.values():
-            assert tree_of(member) == expected(ensemble.seen)
 
 
 def test_members_of_both_formats_serve_together(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -112,7 +73,7 @@ def test_members_of_both_formats_serve_together(monkeypatch: pytest.MonkeyPatch)
             member.restart()
             until(lambda member=member: "storage.migrated" in member.log.read_text())
         assert "storage.migrated" not in old.log.read_text()
-        expected_tree = expected(ensemble.seen)
+        expected_tree = ensemble.tree
         for number, member in enumerate(ensemble.members.values()):
             written = until(lambda member=member, number=number: create(member, f"/later{number}"))
             expected_tree |= written

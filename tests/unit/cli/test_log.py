@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import tarfile
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ import apsw
 import pytest
 
 from tests.harness.errors import assert_error, assert_facts, assert_fails
+from tests.harness.releases import unpack_data
 from zkd import cli
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -69,13 +69,10 @@ def write(folder: Path, count: int = 600, size: int = 4) -> Path:
     return path
 
 
-@pytest.fixture(params=["stopped", "killed", "member"])
+@pytest.fixture(params=["stopped", "killed", "member-1"])
 def old(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """A folder that an early version of zkd has left, with or without an orderly stop."""
-    with tarfile.open(VECTORS / "folders" / f"{request.param}.tar.xz") as archive:
-        if hasattr(tarfile, "data_filter"):
-            archive.extraction_filter = tarfile.data_filter
-        archive.extractall(tmp_path)
+    unpack_data(request.param, tmp_path / "data")
     return tmp_path / "data"
 
 
@@ -85,9 +82,9 @@ def test_the_folder_of_a_stopped_server_is_read_and_left_as_it_is(
     before = contents(old)
     found = dumped(capsys, old)
     numbers = zxids(found)
-    assert len(numbers) > 80
-    assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
-    assert {"/furnished", "/furnished/gone"} <= {one["path"] for one in found}
+    assert len(numbers) > 20
+    assert all(later == one + 1 or later & 0xFFFFFFFF == 1 for one, later in pairwise(numbers))
+    assert {"/app", "/app/gone"} <= {one["path"] for one in found}
     config = old.with_name("zoo.cfg")
     config.write_text(f"clientPort=2181\ndataDir={old}\n")
     assert dumped(capsys, config) == found == dumped(capsys, old / "log.db")
