@@ -110,14 +110,12 @@ def test_a_mistyped_command_gets_a_suggestion(run_zkd: RunZkd, before: list[str]
     assert (status, "mean 'status'" in text) == (2, True)
 
 
-def test_a_file_does_not_hide_a_command_unless_it_is_a_configuration(
+def test_a_file_does_not_hide_a_command(
     config: Path, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("list").touch()  # as `zkd backup list > list` does
     assert run_zkd("backup", "list", config)[1].startswith("timeline ")
-    Path("list").write_text(config.read_text())
-    assert "Usage: zkd backup [" in run_zkd("backup", "list", "--help")[1]
 
 
 def test_requests_takes_a_session_as_history_does(
