@@ -26,6 +26,7 @@ from tests.harness.releases import (
     SPECIALS,
     has,
     nodes_of,
+    stored_tree,
     tree_of,
     unpack_record,
 )
@@ -213,11 +214,15 @@ def test_a_server_continues_with_the_directory(record: Record) -> None:
     settings = {"dataDir": record.data, "maxSessionTimeout": 600_000, "frontends": 1}
     with Server(settings) as server:
         record.assert_served(server)
+        later = tree_of(server)
         assert server.complaints() == []
     record.zkd("check", "--data", record.data)
-    if has(record.version, "history"):  # the upgrade has kept it
+    if has(record.version, "history"):  # the upgrade keeps it, and the backup continues
         record.assert_restored(record.last, record.data, *record.at(record.last))
         record.assert_history(record.data, record.points, LARGE)
+        record.zkd("backup", record.data, "--to", record.backup)
+        record.zkd("restore", record.backup, "--data", record.folder / "latest")
+        assert stored_tree(record.folder / "latest") == later
 
 
 @pytest.mark.parametrize("name", ["member"])
