@@ -138,12 +138,11 @@ def restored(
                 gone = tmp_path / f"gone-{count}"
                 difference = Difference(mine, other, SETTINGS, gone, delete_ephemerals=deletes)
                 parts = list(difference.parts())
-                assert bool(parts) == bool(difference.differing)
                 if not parts:
                     break
                 live = written(mine, parts, states)
         else:
-            pytest.fail(f"still {difference.differing} nodes differ")
+            pytest.fail(f"{len(parts)} writes remain")
     return live
 
 

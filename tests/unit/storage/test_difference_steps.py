@@ -50,23 +50,21 @@ class Rows:
         return [row for row in self.rows if row[:2] > after][:limit]
 
 
-def case(live, wanted, writes, differing, options=(), **found):
-    return live, wanted, writes, differing, dict(options), found
+def case(live, wanted, writes, options=(), **found):
+    return live, wanted, writes, dict(options), found
 
 
 CASES = {
-    "equal trees": case({"/a": PLAIN}, {"/a": PLAIN}, [], 0),
+    "equal trees": case({"/a": PLAIN}, {"/a": PLAIN}, []),
     "creates raise the counter of a live parent": case(
         {"/": node(counter=2), "/b": node(counter=9)},
         {"/": node(counter=5), "/a": PLAIN, "/b": node(counter=3), "/b/x": PLAIN, "/c": PLAIN},
-        [set_counter("/", 5), create("/a", 6), create("/c", 7), create("/b/x", 10)],
-        4,
+        [set_counter("/", 5), create("/a", 6), create("/c", 6), create("/b/x", 10)],
     ),
     "a counter wraps, and skips the value that means no change": case(
         {"/": node(counter=-1), "/b": node(counter=2**31 - 1)},
         {"/": node(counter=-5), "/a": PLAIN, "/b": node(counter=9), "/b/x": PLAIN},
         [create("/a", 1), create("/b/x", -(2**31))],
-        2,
     ),
     "a new znode gets its numbers, and a filled container its counter with a child": case(
         {},
@@ -79,16 +77,14 @@ CASES = {
         },
         [
             *(create("/a", 1, b"1", ANN, TTL, version=3, counter=4), set_acl("/a", ANN, 2)),
-            *(create("/b", 2, owner=CONTAINER), create("/a/x"), create("/b/x", 7)),
+            *(create("/b", 1, owner=CONTAINER), create("/a/x"), create("/b/x", 7)),
             create("/b/y", owner=CONTAINER, counter=8),
         ],
-        5,
     ),
     "children are deleted first, and the system's znodes never": case(
         {"/a": PLAIN, "/a/x": PLAIN, "/zookeeper": PLAIN, "/zookeeper/quota": PLAIN},
         {"/zookeeper": PLAIN, "/zookeeper/config": PLAIN},
         [delete("/a/x"), delete("/a")],
-        2,
     ),
     "numbers only rise": case(
         {"/a": node(version=2, counter=2, aversion=2), "/b": PLAIN, "/c": node(b"1", version=5)},
@@ -99,13 +95,11 @@ CASES = {
             set_acl("/b", None, 3),
             set_data("/c", b"2", 4),
         ],
-        2,
     ),
     "the configuration and the usage of quotas stay": case(
         dict.fromkeys(("/zookeeper/config", STATS, f"{STATS}x", "/a/zookeeper_stats"), PLAIN),
         dict.fromkeys(("/zookeeper/config", STATS, f"{STATS}x", "/a/zookeeper_stats"), node(b"1")),
         [set_data("/a/zookeeper_stats", b"1", 0), set_data(f"{STATS}x", b"1", 0)],
-        2,
     ),
     "data and ACL change in an order that shows nothing": case(
         {
@@ -126,7 +120,6 @@ CASES = {
             *(set_acl("/c", CLOSED, 4), set_data("/c", b"2", 0), set_acl("/c", BOB, 0)),
             *(set_data("/d", b"", 1), set_acl("/d", BOB, 0)),
         ],
-        4,
     ),
     "those who may read before and after can read in between": case(
         {"/a": node(b"1", ANN), "/b": node(b"1", BOTH), "/c": node(b"1", BOTH)},
@@ -139,13 +132,11 @@ CASES = {
             ),
             *(set_data("/c", b"2", 0), set_acl("/c", acl_of(bob=31, cid=31), 0)),
         ],
-        3,
     ),
     "wanted ephemerals are left out, and live ones stay": case(
         {"/a": PLAIN, "/b": HELD, "/c": PLAIN, "/c/x": HELD, "/d": PLAIN},
         {"/a": HELD, "/c": PLAIN, "/c/y": HELD, "/e": HELD},
         [delete("/d"), delete("/a")],
-        2,
         DELETES,
     ),
     "an ephemeral keeps the znodes above it": case(
@@ -160,14 +151,12 @@ CASES = {
         },
         {"/d": HELD},
         [delete("/a/c")],
-        1,
         ephemerals={"/a/b/x": SESSION, "/d/x": SESSION},
     ),
     "an ephemeral that is in the way is deleted on request": case(
         {"/a": PLAIN, "/a/x": HELD},
         {},
         [delete("/a/x", ephemeral=True), delete("/a")],
-        2,
         DELETES,
         ephemerals={"/a/x": SESSION},
     ),
@@ -194,7 +183,6 @@ CASES = {
             create("/a/x", 7, b"2", version=3, counter=5),
             *(set_data("/a/x", b"2", 3), set_acl("/a/x", None, 7), create("/a/x/new", 6)),
         ],
-        7,
         replaced={"/a"},
     ),
     "only an empty container may begin with a lower counter": case(
@@ -205,14 +193,12 @@ CASES = {
             create("/b/x", 6),
             *(delete("/a"), create("/a", 1, owner=CONTAINER, version=1), set_acl("/a", None, 1)),
         ],
-        5,
         replaced={"/a", "/b"},
     ),
     "a znode keeps its type above an ephemeral, and an ephemeral keeps its place": case(
         {"/a": node(owner=CONTAINER), "/a/x": HELD, "/b": HELD},
         {"/a": node(b"1"), "/b": node(b"1"), "/b/x": PLAIN},
         [set_data("/a", b"1", 0)],
-        1,
         ephemerals={"/a/x": SESSION, "/b": SESSION},
     ),
     "types are kept on request, except that of an ephemeral": case(
@@ -222,7 +208,6 @@ CASES = {
             *(set_data("/a", b"1", 0), delete("/b", ephemeral=True)),
             *(create("/b", 1, version=1), set_acl("/b", None, 1)),
         ],
-        3,
         DELETES | {"keeps_types": True},
         ephemerals={"/b": SESSION},
         replaced={"/b"},
@@ -241,20 +226,18 @@ CASES = {
             **dict.fromkeys(("/b/x", "/e/x", "/e/x/y"), PLAIN),
         },
         [set_acl("/a", ANN, 0), create("/b/x", 1), delete("/d/z"), delete("/da")],
-        4,
         omitted=["/b", "/c", "/d", "/e", "/e/x", "/e/x/y"],
     ),
     "a subtree gets its missing ancestors, and nothing else changes": case(
         {"/other": PLAIN, "/a": node(b"live")},
         {"/a": PLAIN, "/a/b": node(b"1"), "/a/b/c": PLAIN, "/a/b/c/d": PLAIN, "/a/b/cd": PLAIN},
         [create("/a/b", 1, b"1"), create("/a/b/c"), create("/a/b/c/d")],
-        3,
         {"below": "/a/b/c/d"},
     ),
     "the first ancestor may be missing": case(
-        {}, {"/a": PLAIN, "/a/b": PLAIN}, [create("/a", 1), create("/a/b")], 2, {"below": "/a/b"}
+        {}, {"/a": PLAIN, "/a/b": PLAIN}, [create("/a", 1), create("/a/b")], {"below": "/a/b"}
     ),
-    "a subtree that neither tree has": case({}, {}, [], 0, {"below": "/a/b"}),
+    "a subtree that neither tree has": case({}, {}, [], {"below": "/a/b"}),
 }
 
 
@@ -266,9 +249,9 @@ def compared(folder, live, wanted, **options):
 
 @pytest.mark.parametrize("name", CASES)
 def test_the_writes_are_exactly_these(tmp_path, name):
-    live, wanted, writes, differing, options, found = CASES[name]
+    live, wanted, writes, options, found = CASES[name]
     difference, parts = compared(tmp_path, live, wanted, **options)
-    assert (parts, difference.differing) == (writes, differing)
+    assert parts == writes
     for attribute, empty in (("ephemerals", {}), ("replaced", set()), ("omitted", [])):
         assert getattr(difference, attribute) == found.get(attribute, empty)
 
@@ -309,4 +292,4 @@ def test_the_paths_to_delete_wait_in_a_file_without_journal_or_syncs(tmp_path, m
         (db,) = connections
         assert (db.pragma("journal_mode"), db.pragma("synchronous")) == ("off", 0)
         assert (db.filename, db.in_transaction) == (str(tmp_path / "gone"), True)
-    assert difference.differing == 1
+    assert len(connections) == 1

@@ -1,41 +1,20 @@
-"""Replaces the live tree of an ensemble with a snapshot while clients stay connected.
-
-What differs is written by transactions, through the front-end of whichever member was asked:
-
-    until nothing differs:  a snapshot of the live tree -> what differs -> REWRITE requests
-
-Runs in a short-lived process of its own. What has ended in the middle is finished by doing it
-again.
-"""
+"""Sends the writes of a live restore (zkd/ops/restore/live.py) as REWRITE requests, through a
+front-end of the server on this machine."""
 
 from __future__ import annotations
 
-import contextlib
-import shutil
-import tempfile
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from zkd.base import budget
 from zkd.base.errors import NO_SPACE_MEND, OperatorError
 from zkd.base.jute.messages import join_multi
 from zkd.base.jute.protocol import NO_SPACE, Err, Op
-from zkd.base.system import rights
-from zkd.base.units import plural
-from zkd.config import Config
-from zkd.config.derived import tree_settings
-from zkd.ops.local.replaying import passing_damage
 from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
-from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
-from zkd.storage.snapshots.difference import Difference
-from zkd.storage.snapshots.snapshot import opened
 from zkd.tree import rewrite
 
-ROUNDS: Final = 8
-"""The limit of passes over the tree. The second pass finds nothing if no client writes and no znode
-has changed its type."""
 BATCH_PARTS: Final = 100
 BATCH_BYTES: Final = 128 << 10
 IN_FLIGHT_PARTS: Final = 200
@@ -46,57 +25,6 @@ PART_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET) // IN_FLIGHT_PART
 SESSION_MS: Final = 40_000
 ANSWER_WITHIN_S: Final = 60.0
 AGAIN: Final = "run the command again, or send the snapshot again; the completed part is kept"
-
-
-def put_back(
-    path: Path, live: Path, config: Config, runtime_dir: Path, *, delete_ephemerals: bool = False
-) -> dict[str, Any]:
-    """Make the ensemble's tree equal to the snapshot at `path`, and return the counts of the work.
-    `live` is a snapshot of the present tree. Raises OperatorError."""
-    settings = tree_settings(config)
-    changed = 0
-    with (
-        rights.private(),
-        scratch_folder(config.data_dir) as scratch,
-        opened(path, scratch, settings) as wanted,
-        contextlib.closing(RestoreSession(runtime_dir)) as session,
-    ):
-        for count in range(1, ROUNDS + 1):
-            with opened(live, scratch) as reader:
-                zxid = reader.zxid
-                gone = scratch / f"gone-{count}"
-                difference = Difference(
-                    reader, wanted, settings, gone, delete_ephemerals=delete_ephemerals
-                )
-                write(session, difference.parts(), config.jute_maxbuffer)
-            if not difference.differing:
-                kept = len(difference.ephemerals)
-                return {"zxid": zxid, "nodes": changed, "rounds": count, "ephemerals_kept": kept}
-            changed += difference.differing
-            if live.parent == scratch:
-                live.unlink()
-            live = scratch / f"live-{count}.zkd"
-            # Of the moment of the last answer, if the tree on disk is not newer: so clients that
-            # only change what is there need not be quiet for this to end.
-            passing_damage(config, take)(config, DEFAULT_FORMAT, live, committed=session.zxid)
-    raise OperatorError(
-        "clients kept writing: the last pass had to revert "
-        f"{plural(difference.differing, 'znode')}",
-        "the ensemble",
-        "stop the clients that keep creating znodes, then " + AGAIN,
-        code="concurrent_writes",
-    )
-
-
-@contextlib.contextmanager
-def scratch_folder(data_dir: Path) -> Iterator[Path]:
-    """Yield a temporary directory in dataDir. If this process is killed, the admin process removes
-    the directory."""
-    folder = Path(tempfile.mkdtemp(prefix="restore-", suffix=".tmp", dir=data_dir))
-    try:
-        yield folder
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 def fitted(part: bytes, frame_max: int) -> list[bytes]:

@@ -4,6 +4,7 @@ What differs is listed in a temporary file first, and then written. So a plan ca
 is written if a part cannot be, and the server's tree is read for a short time only. A second pass
 gives their data to the znodes that clients have created in the meantime, and to those that a new
 child has saved from replacement. What else clients write during the restore stays.
+Only `put_back` repeats the passes until nothing differs.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from typing import Final, NamedTuple
 from zkd.base.errors import OperatorError, Reason
 from zkd.base.jute.codec import int_at
 from zkd.base.omitted import is_omitted
+from zkd.base.units import plural
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive.omitted_files import has_omitted
@@ -47,7 +49,7 @@ from zkd.ops.restore.merging import is_same_content
 from zkd.ops.restore.past import PastTree, require_same_ensemble
 from zkd.ops.restore.remains import EXISTS, OTHER_TYPE, Remains
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
-from zkd.plugins.trees import CurrentTree
+from zkd.plugins.trees import CurrentTree, reading_tree
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import Progress
@@ -67,6 +69,9 @@ CHANGE: Final = "change"
 DELETE: Final = "delete"
 _VERBS: Final = {rewrite.CREATE: CREATE, rewrite.DELETE: DELETE, rewrite.DELETE_EPHEMERAL: DELETE}
 PROGRESS_PARTS: Final = 500
+ROUNDS: Final = 8
+"""The limit of the passes of `put_back`. The second pass finds nothing if no client writes and no
+znode has changed its type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,14 +184,14 @@ class LiveRestore:
         OperatorError."""
         request, plan, past = self.request, self.plan, self.past.reader
         server, counts = request.server, plan.counts
-        self.write(plan, past, progress)
+        write(self.session, server, plan, past, progress)
         if plan.size and not request.only_missing:
             leaves = _not_left_over(plan, self.began)
             request = replace(request, keeps_types=True)  # what clients have created keeps its type
             with ExitStack() as stack:
                 with present_tree(server, self.session.zxid) as present:
                     rest = stack.enter_context(planned(present, past, request, leaves))
-                self.write(rest, past, progress)
+                write(self.session, server, rest, past, progress)
             counts = counts + rest.counts
         try:
             span = server, request.below, self.began, self.session.zxid
@@ -198,18 +203,55 @@ class LiveRestore:
             plan.remains.gap = unchecked(error)
         return Outcome(counts, plan.remains)
 
-    def write(self, plan: Plan, wanted: RowSource, progress: Progress) -> None:
-        """Send a plan that leads to the tree `wanted`. Raises OperatorError."""
 
-        def counted() -> Iterator[bytes]:
-            for done, part in enumerate(plan.parts()):
-                if done % PROGRESS_PARTS == 0:
-                    progress("writes", done, plan.size)
-                yield part
+def write(
+    session: rewriting.RestoreSession,
+    server: Config,
+    plan: Plan,
+    wanted: RowSource,
+    progress: Progress,
+) -> None:
+    """Send a plan that leads to the tree `wanted`. Raises OperatorError."""
 
-        server = self.request.server
-        parts = _with_removable_parents(counted(), wanted, server)
-        rewriting.write(self.session, parts, server.jute_maxbuffer)
+    def counted() -> Iterator[bytes]:
+        for done, part in enumerate(plan.parts()):
+            if done % PROGRESS_PARTS == 0:
+                progress("writes", done, plan.size)
+            yield part
+
+    parts = _with_removable_parents(counted(), wanted, server)
+    rewriting.write(session, parts, server.jute_maxbuffer)
+
+
+def put_back(wanted: RowSource, request: Request, sockets: Path, scratch: Path) -> dict[str, int]:
+    """Make the tree equal to `wanted`, also where clients write meanwhile, and return the counts of
+    the work. The plans are kept in the directory `scratch`. Raises OperatorError."""
+    server, changed = request.server, 0
+    with closing(rewriting.RestoreSession(sockets)) as session:
+        for rounds in range(1, ROUNDS + 1):
+            with ExitStack() as stack:
+                # No flush is asked for, so that the tree is usually as it was at the last answer.
+                # Clients that only change existing znodes then need not be quiet for this to end.
+                with (
+                    reading_tree(server.data_dir),
+                    closing(current_tree(server, session.zxid)) as now,
+                ):
+                    plan = stack.enter_context(planned(now, wanted, request, None, scratch))
+                write(session, server, plan, wanted, lambda *_: None)
+            if not plan.size:
+                counts = {
+                    "nodes": changed,
+                    "rounds": rounds,
+                    "ephemerals_kept": len(plan.ephemerals),
+                }
+                return {"zxid": now.zxid} | counts
+            changed += plan.counts.total()
+    raise OperatorError(
+        f"clients kept writing: the last pass had to revert {plural(plan.counts.total(), 'znode')}",
+        "the ensemble",
+        f"stop the clients that keep creating znodes, then {rewriting.AGAIN}",
+        code="concurrent_writes",
+    )
 
 
 def unchecked(error: OperatorError) -> str:
@@ -338,12 +380,16 @@ def with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server:
 
 @contextmanager
 def planned(
-    present: RowSource, past: RowSource, request: Request, leaves: Leaves | None
+    present: RowSource,
+    past: RowSource,
+    request: Request,
+    leaves: Leaves | None,
+    within: Path | None = None,
 ) -> Iterator[Plan]:
-    """List the writes that make the requested subtree equal to the past one. Raises
-    OperatorError."""
+    """List the writes that make the requested subtree equal to the past one, in a temporary
+    directory below `within` or TMPDIR. Raises OperatorError."""
     server = request.server
-    with tempfile.TemporaryDirectory(prefix="zkd-") as folder:
+    with tempfile.TemporaryDirectory(prefix="zkd-", dir=within) as folder:
         scratch = Path(folder)
         difference = Difference(
             present,

@@ -122,8 +122,8 @@ class LiveUndo(live.LiveRestore):
     def carry_out(self, progress: Progress) -> Outcome:
         """Write the plan. Where a client has come first, decide those znodes again, and write a
         second plan. Raises OperatorError."""
-        plan, remains = self.plan, self.plan.remains
-        self.write(plan, self.merge.wanted, progress)
+        plan, remains, server = self.plan, self.plan.remains, self.request.server
+        live.write(self.session, server, plan, self.merge.wanted, progress)
         try:
             missed, remains.overwritten = self._races(plan, self.seen)
         except OperatorError as error:
@@ -132,7 +132,7 @@ class LiveUndo(live.LiveRestore):
         if not missed:
             return Outcome(plan.counts, remains)
         with self.undo.planned(self.session.zxid, self.takes_older, missed) as (rest, merge, seen):
-            self.write(rest, merge.wanted, progress)
+            live.write(self.session, server, rest, merge.wanted, progress)
             still_missed, overwritten = self._races(rest, seen)
         remains.kept |= merge.remains.kept | dict.fromkeys(still_missed, CONCURRENT)
         remains.more_open |= merge.remains.more_open

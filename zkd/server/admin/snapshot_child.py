@@ -8,7 +8,7 @@ Standard input: {"raw": the configuration's texts, ...} and a job. Standard outp
 | "format", "committed", "by_hand", "scheduled" | what `zkd snapshot --json` prints |
 | "purge" | {"removed": paths} |
 | "verify": a path; "other_ensemble" | {"zxid"} |
-| "restore", "live": paths; "runtime_dir", "delete_ephemerals" | what `put_back` returns |
+| "restore": a path; "runtime_dir", "delete_ephemerals" | what `put_back` returns |
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ import os
 import signal
 import sys
 import traceback
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import apsw
@@ -32,11 +34,24 @@ from zkd.base.system.priority import lower_priority
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.replaying import passing_damage
-from zkd.ops.local.rewriting import put_back, scratch_folder
 from zkd.ops.snapshots.taking import purge, take
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related
+from zkd.storage.treefile.reader import TreeReader
+from zkd.tree.paths import ROOT
+
+
+@contextmanager
+def _unpacked(path: Path, config: Config) -> Iterator[tuple[TreeReader, Path]]:
+    """Yield a snapshot's tree and a temporary directory in dataDir. If this process is killed, the
+    admin process removes the directory."""
+    with (
+        rights.private(),
+        TemporaryDirectory(".tmp", "restore-", config.data_dir, ignore_cleanup_errors=True) as name,
+        opened(path, Path(name), tree_settings(config)) as reader,
+    ):
+        yield reader, Path(name)
 
 
 def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
@@ -44,11 +59,7 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
     NoSnapshot if the file is no snapshot. `other_ensemble` allows a snapshot of another
     ensemble."""
     try:
-        with (
-            rights.private(),
-            scratch_folder(config.data_dir) as scratch,
-            opened(path, scratch, tree_settings(config)) as reader,
-        ):
+        with _unpacked(path, config) as (reader, _):
             findings = check_tree_file(reader.path, None, tree_settings(config))
             if findings:
                 what = f"the snapshot is damaged: {findings[0].what}"
@@ -80,9 +91,11 @@ def main() -> int:
             other = job.get("other_ensemble", False)
             answer = {"zxid": verify(Path(job["verify"]), config, other_ensemble=other)}
         elif "restore" in job:
-            paths = Path(job["restore"]), Path(job["live"])
-            deletes = job.get("delete_ephemerals", False)
-            answer = put_back(*paths, config, Path(job["runtime_dir"]), delete_ephemerals=deletes)
+            from zkd.ops.restore.live import Request, put_back
+
+            request = Request(config, ROOT, False, True, job["delete_ephemerals"])
+            with _unpacked(Path(job["restore"]), config) as (wanted, scratch):
+                answer = put_back(wanted, request, Path(job["runtime_dir"]), scratch)
         elif "purge" in job:
             answer = {"removed": [str(path) for path in purge(config)]}
         else:

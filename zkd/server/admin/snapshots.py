@@ -130,7 +130,7 @@ class Snapshots:
         self, path: Path, confirm: Callable[[], None], *, delete_ephemerals: bool = False
     ) -> tuple[int, str]:
         """Replace the ensemble's tree with a snapshot's tree, while the ensemble serves
-        (rewriting.py).
+        (zkd/ops/restore/live.py).
 
         Return the zxid at which the trees were equal, and the path of a snapshot of the previous
         tree. `confirm` is called before the first write, and may raise. Raises OperatorError.
@@ -143,6 +143,7 @@ class Snapshots:
             before = self._take_all_up_to(session.zxid)
             confirm()
             self._log.warning("restore.begins", snapshot=str(path), before=before)
+            # The child of release 1.3.0, which a rollback may have installed, reads "live".
             job = {"restore": str(path), "live": before, "runtime_dir": str(self._runtime_dir())}
             with self._one:
                 done = self._run(job | {"delete_ephemerals": delete_ephemerals})

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from itertools import chain, count, repeat
+from itertools import chain, repeat
 from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
@@ -115,8 +115,6 @@ class Difference:
         self._leaves = leaves
         self._settings = settings
         self._scratch = scratch
-        self.differing = 0
-        """The number of znodes that differ."""
         self.replaced: set[str] = set()
         """The paths of znodes that are deleted and recreated because their type differs."""
         self.ephemerals: dict[str, int] = {}
@@ -147,7 +145,6 @@ class Difference:
             yield from self._walk()
             for (path,) in gone.execute("SELECT path FROM gone ORDER BY rowid DESC"):
                 if path not in self._spared:
-                    self.differing += 1
                     yield rewrite.delete(path, ephemeral=path in self.ephemerals)
                 if path in self.replaced:
                     yield from self._recreate(path)
@@ -161,7 +158,6 @@ class Difference:
                     what = "this ancestor is missing, and the history omits its value"
                     mend = "create it first, or restore from a backup"
                     raise OperatorError(what, path, mend, code="values_omitted")
-                self.differing += 1
                 yield from self._only_wanted(row_of(path, node))
 
     def _walk(self) -> Iterator[bytes]:
@@ -197,7 +193,6 @@ class Difference:
                 live_row = next(live, END)
             if wanted_key <= live_key:
                 wanted_row = next(wanted, END)
-            self.differing += bool(parts)
             yield from parts
 
     def _without_value(self, live_row: NamedRow | None, wanted_row: NamedRow) -> list[bytes]:
@@ -273,7 +268,6 @@ class Difference:
         """Yield the writes that create the deleted subtree at `top` as the desired tree has it."""
         for row in subtree_rows(self._wanted, top):
             if not self._is_ephemeral(row):
-                self.differing += 1
                 node = node_at(self._live, row.path)
                 yield from (
                     self._replaced(row_of(row.path, node), row) if node else self._only_wanted(row)
@@ -325,13 +319,13 @@ class Difference:
 
     def _counters_for(self, parent: str) -> Iterator[int]:
         """Return the values to which successive creates below `parent` set its counter for
-        sequential names. A newly created parent gets the desired tree's value. An existing parent
-        gets increasing values, because a zkd 1.0.0 leader does not increase the counter."""
+        sequential names. A newly created parent gets the desired tree's value. The leader
+        increases the counter of an existing parent with each create."""
         live, wanted = node_at(self._live, parent or ROOT), node_at(self._wanted, parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:
             first = _highest(counter, _numbers(live.stat).counter) + 1
-            return (wrap_int(number) or 1 for number in count(first))
+            return repeat(wrap_int(first) or 1)
         lacks_it = wanted is not None and self._is_filled_container(wanted.stat)
         return chain([counter] * lacks_it, repeat(rewrite.KEEP_COUNTER))
 

@@ -222,7 +222,7 @@ class SnapshotHandler(ActionHandler):
 class RestoreHandler(ActionHandler):
     """Replace the tree with the snapshot in the request. A standalone server restarts its
     processes, and storage makes its files from the snapshot (zkd/server/storage/maintenance.py).
-    An ensemble keeps serving while zkd/ops/local/rewriting.py writes the differences. The leader
+    An ensemble keeps serving while zkd/ops/restore/live.py writes the differences. The leader
     makes ordinary transactions of them (zkd/tree/rewrite.py). Their opcode is accepted only from
     a socket in the runtime directory."""
 
