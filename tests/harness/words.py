@@ -101,7 +101,7 @@ def last_zxid(port: int) -> int:
     return int(served(port, "srvr").partition("Zxid: ")[2].split()[0], 16)
 
 
-SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
+SRVR = """Zookeeper version: 3.9.5-zkd-1.3.0, built on 2026-11-22 18:12 UTC
 Latency min/avg/max: 0/0.8714/7
 Received: 83
 Sent: 86

@@ -2,7 +2,7 @@
 
 A path proves nothing: the file `runtime.dir` and zoo.cfg go along with every copy of dataDir. A
 server therefore keeps the device and the inode of its dataDir in a file beside its sockets. A
-server of an earlier release has no such file, and is recognized by the lock on dataDir.
+server that could not write that file is recognized by the lock on dataDir.
 
 A second file there lets a command find the server's ports by its dataDir, and the reverse.
 """
@@ -65,7 +65,7 @@ def whereabouts(sockets: Path) -> Whereabouts:
         data_dir, log_dir, plain, tls, *_ = json.loads((sockets / WHEREABOUTS).read_bytes())
         return Whereabouts(data_dir, log_dir, tuple(plain), tuple(tls))
     except (FileNotFoundError, ValueError, TypeError):
-        what = "zkd 0.5.0 and earlier do not report their directories and ports"
+        what = "the server has not recorded its directories and ports"
         raise OperatorError(what, str(sockets), "specify the server's CONFIG") from None
 
 

@@ -6,7 +6,7 @@ have been edited. A server therefore states its settings in its private runtime 
 
 The statement has no secret. Root reads what the server's user has written, so the statement also
 chooses no command to run and no file to open, apart from the server's log. Without a readable
-statement, as with release 1.1.0, the file alone counts.
+statement, the file alone counts.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ def other_places(
 
 def _keys(data_dir: Path) -> list[str]:
     """The hashes of dataDir that the directory's name can end in; this process uses the first.
-    Releases up to 1.1.0 know only BLAKE2, which a Python in FIPS mode refuses."""
+    Release 1.3.0 uses BLAKE2, unless a Python in FIPS mode refuses it."""
     path = os.fsencode(data_dir)
     approved = hashlib.sha256(path).hexdigest()[:12]
     try:

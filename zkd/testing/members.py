@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from types import TracebackType
 from typing import Any, Self
 
-from zkd.ops.client.words import ask, values_in
+from zkd.ops.client.words import ask, parse_srvr
 from zkd.testing.ports import is_free, stable_ports
 from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerFailed
 
@@ -54,7 +54,7 @@ class Member(Server):
     def mode(self) -> str:
         """Return "leader", "follower" or "observer", or "" while the member is not serving."""
         try:
-            mode = values_in(ask(self.host, self.port, "srvr", 1.0), ":").get("Mode", "")
+            mode: str = parse_srvr(ask(self.host, self.port, "srvr", 1.0)).get("mode", "")
         except OSError:
             return ""
         return mode if mode in _MODES else ""

@@ -119,7 +119,7 @@ class StoredState:
     new_id: str = ""
     """A random ID that this server proposes as the ensemble ID if the ensemble has none."""
     progress: DiskMarks | None = None
-    """The marks of the voters' disks. With None the server behaves like release 1.1.0."""
+    """The marks of the voters' disks. With None the server keeps none, like Apache ZooKeeper."""
     session_key: SessionKey | None = None
     """The ensemble's session key. With None the server behaves like release 1.3.0."""
     new_secret: str = field(default="", repr=False)

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
 from tests.harness.ensemble import APACHE, FOUNDING, ZKD, Ensemble
-from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.trees import CONFIG, read_tree
 from tests.harness.waiting import until
 from tests.integration.clickhouse import keeper
@@ -19,16 +17,9 @@ from tests.integration.clickhouse.keeper import CREATE_IF_NOT_EXISTS, ON, REMOVE
     [
         pytest.param("without the key", marks=pytest.mark.suite("ensembles")),
         pytest.param("Apache ZooKeeper", marks=pytest.mark.apache),
-        pytest.param(
-            "1.0.0",
-            marks=[
-                pytest.mark.suite("ensembles"),
-                pytest.mark.skipif(lacks_history(), reason="no history"),
-            ],
-        ),
     ],
 )
-def test_one_voter_without_the_operations_ends_the_offer(other, tmp_path):
+def test_one_voter_without_the_operations_ends_the_offer(other):
     with Ensemble("ZZZ", observers=1, **ON) as members:
         replaced = min({1, 2, 3} - {members.leader()})
         ports = [server.port for sid, server in members.servers.items() if sid != replaced]
@@ -40,11 +31,7 @@ def test_one_voter_without_the_operations_ends_the_offer(other, tmp_path):
 
         members.settings = {}
         server = members.put(replaced, APACHE if other == "Apache ZooKeeper" else ZKD)
-        if other == "1.0.0":
-            sources = unpack_sources(RELEASES[other], tmp_path / "old")
-            server.spawn({"PYTHONPATH": f"{sources}:{sources}/plugins"})
-        else:
-            server.start()
+        server.start()
         members.serving(replaced)
         for client in relying:
             assert client.receive() is None

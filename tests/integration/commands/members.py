@@ -76,7 +76,7 @@ class Members:
 
     def age(self, sid: int, epochs: int, writes: int = 0) -> None:
         """Give a server the data from another ensemble, of which it was the only member. They have
-        no identity, as those of Apache ZooKeeper and of earlier releases."""
+        no identity, like Apache ZooKeeper's."""
         self.spawn(sid, known=())
         server = self.servers.pop(sid)
         asyncio.run(server.ready())

@@ -143,7 +143,7 @@ def test_a_statement_chooses_no_command_or_file_and_may_be_missing(server: Serve
         for damaged in ("", "[]", json.dumps(stated | {"texts": {"tickTime": []}})):
             statement.write_text(damaged)
             assert config_of(server).jute_maxbuffer == 0xFFFFF
-        statement.unlink()  # as with release 1.1.0
+        statement.unlink()
         assert config_of(server).jute_maxbuffer == 0xFFFFF
     until(lambda: config_of(server).jute_maxbuffer == LIMIT)
 

@@ -99,7 +99,7 @@ def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> N
     assert_fails(run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem"), "no_client_port")
 
 
-def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkeypatch) -> None:
+def test_a_server_without_a_statement_needs_its_config(server, run_zkd, monkeypatch) -> None:
     monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     for words in (["status", server.data_dir], ["show", "/here", server.hosts]):
         status, text = run_zkd(*words)
@@ -138,7 +138,7 @@ def test_a_profile_may_list_the_server_in_the_current_directory(
     (tmp_path / "zkd-data").symlink_to(server.data_dir)
     (tmp_path / "operator").write_text(f"servers={server.hosts}")
     (tmp_path / "operator").chmod(0o600)
-    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")  # as in 0.5.0
+    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     assert Target(named=read_profile(tmp_path / "operator")).files_to_alter.source is None
 
 
@@ -181,20 +181,20 @@ def test_status_waits_for_the_server_of_a_data_directory(
     assert run_zkd("status", "--data", data, "--wait", "1m")[0] == 0
 
 
-def test_a_backup_is_read_beside_a_server_of_an_earlier_release(
+def test_a_backup_is_read_beside_a_server_without_a_statement(
     server, config, run_zkd, tmp_path, monkeypatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert run_zkd("backup", config, "--to", "backup")[0] == 0
     (tmp_path / "operator").write_text(f"servers={server.hosts}")
     monkeypatch.setenv("ZKD_PROFILE", "operator")
-    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")  # as in 0.5.0
+    monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     for command in ("list", "verify"):
         status, text = run_zkd("backup", command, "--to", "backup")
         assert status == 0, text
     status, text = run_zkd("history", "/here")
     assert status == 2, text
-    assert_facts(text, "0.5.0")
+    assert_facts(text, "CONFIG")
 
 
 def test_a_profile_with_several_local_servers_needs_a_choice(server, run_zkd, tmp_path) -> None:

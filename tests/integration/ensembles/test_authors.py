@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from tests.compatibility.contract import record
 from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.authors import (
@@ -26,7 +25,7 @@ from tests.harness.authors import (
 )
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
-from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.releases import lacks_history
 from tests.harness.waiting import until
 from zkd import cli
 from zkd.config import load
@@ -98,40 +97,6 @@ def test_a_session_that_moves_to_apache_zookeeper_does_not_keep_its_address():
             assert after == "no_answer 1"
 
     run("ZZA", work)
-
-
-def test_an_upgrade_brings_the_old_authors_and_a_rollback_keeps_them(tmp_path):
-    old = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
-
-    async def work(members):
-        members.sources = dict.fromkeys(members.places, old)
-        await members.start()
-        authors = {}
-        for number in range(40):
-            authors |= write(members, number % 3 + 1, f"/old{number}")
-        for sid in members.places:
-            history = data(members, sid) / "history"
-            until(lambda history=history: len(list(history.glob("*-txns-*"))) > 1)
-
-        async def restart(sid, sources):
-            await members.stop(sid)
-            members.sources[sid] = sources
-            await members.start(sid)
-            await members.serving()
-
-        await restart(1, None)
-        wait_until_shown(data(members, 1), {"/old1": "older_release 2"})
-        await restart(2, None)
-        await restart(3, None)
-        authors |= write(members, 2, "/new")
-        for sid in members.places:
-            wait_until_stored(data(members, sid), authors)
-        await restart(1, old)
-        await members.caught_up()
-        assert authors.items() <= stored(data(members, 1)).items()
-        assert not list(members.complaints())
-
-    run("ZZZ", work, **{"history.retain": "14m", "log.retain": "10"})
 
 
 def test_a_member_without_a_history_shows_the_others_clients_and_records_none():

@@ -1,4 +1,4 @@
-"""Questions between members that are secured, reconfigured, foreign, older or not zkd at all."""
+"""Questions between members that are secured, reconfigured, foreign or not zkd at all."""
 
 from __future__ import annotations
 
@@ -8,19 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.contract import record
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import Ensemble, copy_data
-from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.secured import secured, zkd
 from tests.harness.waiting import WITHIN_S, until
 from zkd.config import load
 from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.processes import folder_of_server
-
-pytestmark = [
-    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
-]
 
 
 def asked(data: Path) -> Replies:
@@ -61,20 +55,11 @@ def test_a_server_of_another_ensemble_gets_and_gives_no_answer() -> None:
 
 
 @pytest.mark.apache
-async def test_apache_and_older_members_are_named_and_left_alone(tmp_path: Path) -> None:
-    sources = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
+async def test_apache_zookeeper_is_named_and_left_alone() -> None:
     async with AsyncEnsemble("ZZA") as members:
-        members.sources = {2: sources}
         await members.start_led_by(3)
-        new, old = (members.member_folder(sid) / "data" for sid in (1, 2))
         for _ in range(5):
-            assert await asyncio.to_thread(reasons, new) == {2: "older", 3: "apache"}
-        assert await asyncio.to_thread(reasons, old) == {2: "older"}
-        assert 1 <= members.log_from(2).count("unknown version") <= 2
+            data = members.member_folder(1) / "data"
+            assert await asyncio.to_thread(reasons, data) == {3: "apache"}
         assert "Initial message" not in members.log_from(3)
         assert await members.leader() == 3
-
-        await members.stop(2)
-        members.sources = {}
-        await members.start(2)
-        await asyncio.to_thread(until, lambda: reasons(new) == {3: "apache"})

@@ -1,35 +1,27 @@
-"""The commands and the console on an ensemble with Apache ZooKeeper and release 0.8.0."""
+"""The commands and the console beside Apache ZooKeeper and a member that gives no answers."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import re
-from pathlib import Path
 
 import pytest
 
-from tests.compatibility.contract import record
 from tests.harness import wire
 from tests.harness.admin import Api, port_of
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.commands import zkd_process
-from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.waiting import until
-
-pytestmark = [
-    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
-]
-
 
 SETTINGS = QUICK | {"4lw.commands.whitelist": "*"}
 CONSOLE = {"admin.enableServer": "true", "admin.serverPort": "0", "console.write": "true"}
 CONSOLE |= {"role.monitor": "ip:127.0.0.0/8"}
 NAMED = (
-    r"server 3 .*0\.8\.0",
+    "server 3 .*quorum.answers",
     "server 4 .*Apache ZooKeeper",
 )
-SILENT = {3: "older", 4: "apache"}
+SILENT = {3: "refused", 4: "apache"}
 """A member that held anything up would have the reason `timeout`."""
 EPHEMERAL_SEQUENTIAL = 3
 
@@ -53,20 +45,11 @@ def check_commands(members: AsyncEnsemble) -> None:
     shows(1, ["timeline"], "server 1", "server 2", *NAMED)
     shows(1, ["sql", "SELECT address FROM sessions"], *addresses, *NAMED)
     shows(1, ["doctor"], "server 2: serving", *NAMED)
-    shows(1, ["history", "/lock", "-R"], *addresses, r"server 3\b.*zkd", r"server 4\b.*Apache")
-    older, apache = r'server 3\b.*"older_release"', r'server 4\b.*Apache.*"not_recorded"'
-    shows(1, ["history", "/lock", "-R", "--json"], older, apache)
+    shows(1, ["history", "/lock", "-R"], *addresses, r"server 3\b.*answers", r"server 4\b.*Apache")
+    silent, apache = r'server 3\b.*"no_answer"', r'server 4\b.*Apache.*"not_recorded"'
+    shows(1, ["history", "/lock", "-R", "--json"], silent, apache)
 
-    # The new commands beside a server of the old release.
-    shows(3, ["sessions"], "127.0.1.3:")
-    shows(3, ["locks", "/lock"], "127.0.1.3:")
-    shows(3, ["top", "--once", "-i", "200ms"])
-    shows(3, ["timeline"], "server 3")
-    shows(3, ["sql", "SELECT address FROM sessions"], "127.0.1.3:")
-    shows(3, ["doctor"], "serving")
-    shows(3, ["history", "/lock", "-R", "--json"], "127.0.1.3:", "older_release")
-
-    top = shows(1, ["top", "-i", "200ms", "--json", "--members", "all"], '"older"', '"apache"')
+    top = shows(1, ["top", "-i", "200ms", "--json", "--members", "all"], '"refused"', '"apache"')
     silent = json.JSONDecoder().raw_decode(top)[0]["silent_members"]
     assert {one["id"]: one["reason"] for one in silent} == SILENT
 
@@ -97,9 +80,7 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
 
 
 @pytest.mark.apache
-async def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None:
-    old = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
-
+async def test_every_view_names_the_members_that_cannot_answer() -> None:
     def look(members: AsyncEnsemble) -> None:
         clients = {
             sid: wire.Client(members.address(sid)[1], source=f"127.0.1.{sid}")
@@ -118,8 +99,10 @@ async def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -
 
     lasting = {"minSessionTimeout": "600000", "maxSessionTimeout": "600000"}
     async with AsyncEnsemble("ZZZA", settings=SETTINGS | lasting) as members:
-        members.sources = {3: old}
-        members.spawn(2, 3, 4)
+        members.settings["quorum.answers"] = "false"
+        members.spawn(3)
+        del members.settings["quorum.answers"]
+        members.spawn(2, 4)
         members.settings |= CONSOLE
         await members.start(1)
         await members.serving()

@@ -21,13 +21,6 @@ pytestmark = [
 ]
 
 
-RELEASES = {
-    version: commit
-    for version, commit in record.RELEASES.items()
-    if version == "0.2.0" or not version.startswith("0.")
-}
-
-
 def operate(data, address):
     """Give the questions and orders of the commands to the follower 1."""
 
@@ -51,9 +44,8 @@ def operate(data, address):
     assert json.loads(zkd("leader", "move", "1", data.parent / "zoo.cfg"))["leader"] == 1
 
 
-@pytest.mark.parametrize("release", RELEASES)
-async def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
-    sources = unpack_sources(RELEASES[release], tmp_path / "old")
+async def test_commands_reach_an_old_server_by_its_sockets(tmp_path):
+    sources = unpack_sources([*record.RELEASES.values()][-1], tmp_path / "old")
     async with AsyncEnsemble("ZZ") as members:
         members.sources = dict.fromkeys(members.places, sources)
         await members.start_led_by(2)

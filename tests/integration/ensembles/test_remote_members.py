@@ -11,7 +11,6 @@ import pytest
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import ZKD
-from tests.harness.releases import unpack_sources
 from tests.harness.secured import between_members
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
@@ -21,8 +20,6 @@ from tests.performance.regions.traffic import OBSERVER, connect, fill
 from tests.performance.regions.values import json_values, random_values
 
 APART = {"region.east": "1", "region.west": "2,3"}
-RELEASES = {"0.2.0": "b080f3f", "0.7.0": "c7a182e9"}
-"""A release that states no identity, and a release that does."""
 
 
 def compressed_with(members: AsyncEnsemble, sid: int) -> set[int]:
@@ -74,24 +71,6 @@ async def test_a_remote_observer_follows_an_observer_master(compression: str) ->
 @cases("AZZ", "ZZA")
 async def test_apache_zookeeper_in_another_region(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=APART) as members:
-        await members.start_led_by(3)
-        await rejoins_under_load(members)
-        assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)
-
-
-@pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
-async def test_release_1_1_in_the_same_region_exchanges_no_pages(old: int, tmp_path: Path) -> None:
-    async with AsyncEnsemble("ZZZ") as members:
-        members.sources[old] = unpack_sources("887e1b07", tmp_path / "old")
-        await members.start_led_by(3)
-        await rejoins_under_load(members)
-
-
-@pytest.mark.parametrize("old", [1, 3], ids=["follows", "leads"])
-@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES.keys())
-async def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
-    async with AsyncEnsemble("ZZZ", settings=APART) as members:
-        members.sources[old] = unpack_sources(release, tmp_path / "old")
         await members.start_led_by(3)
         await rejoins_under_load(members)
         assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -19,7 +18,6 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 from tests.harness import wire
 from tests.harness.admin import MONITORED, Listener, ask, began, port_of
 from tests.harness.errors import assert_fails, codes_in
-from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from tests.integration.console.browser import Tab, chromium
@@ -301,24 +299,3 @@ def test_a_restore_without_the_configuration_records_no_value(
     assert run_zkd("restore", "--data", data, "--at", zxid, "--replace")[0] == 0
     stored = contents(data / "history")
     assert (b"/token" in stored, b"hunter2" in stored) == (True, False)
-
-
-@pytest.mark.suite("compatibility")
-def test_release_0_8_refuses_files_that_lack_values(server: testing.Server, tmp_path: Path) -> None:
-    sources = unpack_sources("0711b76a", tmp_path / "sources")
-    for arguments, reason in (
-        (["history", "/token", server.data_dir, "--with-data"], "archive format 2"),
-        (
-            ["restore", decompressed_tree(server, tmp_path), "--data", tmp_path / "new"],
-            "do not match",
-        ),
-    ):
-        done = subprocess.run(
-            [sys.executable, "-m", "zkd", *map(str, arguments)],
-            cwd=sources,
-            env=os.environ | {"PYTHONPATH": f"{sources}:{sources}/plugins"},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert (done.returncode, reason in done.stderr) == (2, True), done.stderr

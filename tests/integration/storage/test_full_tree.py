@@ -14,14 +14,12 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SystemZookeeperError
 
-from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
 from tests.harness.apache import JARS
 from tests.harness.disks import mounted
 from tests.harness.ensemble import FOUNDING, Ensemble, seen
 from tests.harness.errors import assert_facts
 from tests.harness.process_tree import still
-from tests.harness.releases import unpack_sources
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, metric
@@ -169,16 +167,12 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
 
 @pytest.mark.suite("ensembles")
 @pytest.mark.apache
-def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Path) -> None:
-    ensemble, old = (
-        Ensemble("ZAZ", started=False, **FOUNDING),
-        unpack_sources(RELEASES["1.1.0"], tmp_path / "o"),
-    )
+def test_apache_zookeeper_and_a_follower_pass_the_error_on() -> None:
+    ensemble = Ensemble("ZAZ", started=False, **FOUNDING)
     servers = ensemble.servers
     servers[2].classpath = JARS.classpath
     with on_volumes(ensemble, 1000, 1000, SMALL_MIB):
-        servers[1].spawn({"PYTHONPATH": f"{old}:{old}/plugins"})
-        ensemble.start(3)
+        ensemble.start(3, 1)
         assert ensemble.leader() == 3
         ensemble.start(2)
         ensemble.all_serve()

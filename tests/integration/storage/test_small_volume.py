@@ -26,7 +26,6 @@ from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.process_tree import still
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.servers import Server
-from tests.harness.trees import read_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
@@ -250,7 +249,7 @@ def test_writes_wait_while_a_reader_pins_the_wal_of_a_large_tree(data: Path) -> 
 @pytest.mark.suite("scale")
 @pytest.mark.skipif(lacks_history(), reason="the history lacks release 1.1.0")
 @pytest.mark.parametrize(("count", "size"), [(10, 100_000), (10, 3000), (20_000, 20_000)])
-def test_a_volume_that_release_1_1_has_filled_serves_again_and_rolls_back(
+def test_a_volume_that_release_1_1_has_filled_serves_again(
     data: Path, tmp_path: Path, count: int, size: int
 ) -> None:
     sources = unpack_sources(RELEASES["1.1.0"], tmp_path / "old")
@@ -269,12 +268,6 @@ def test_a_volume_that_release_1_1_has_filled_serves_again_and_rolls_back(
         server.start()
         assert cli.main(["status", f"127.0.0.1:{server.port}", "--wait", "20"]) == 0
         overwrite(server.port, 10, 10 * MB, size)
-        tree = read_tree(server.address)
-        server.kill()
-
-        server.spawn(old)
-        asyncio.run(server.ready())
-        assert read_tree(server.address) == tree
         delete(server.port, 10)
         server.stop()
         assert cli.main(["check", "--data", str(data)]) == 0

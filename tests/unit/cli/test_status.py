@@ -17,6 +17,7 @@ from zkd.cli.status import rows
 from zkd.ops.client import server_status
 from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import REASON, WRITES_WAIT
+from zkd.ops.client.words import parse_mntr, parse_srvr
 from zkd.ops.diagnosis import checkup
 
 MNTR = """zk_version\t3.9.5
@@ -31,14 +32,21 @@ zk_zkd_compiled\t0
 
 
 def test_srvr_is_read() -> None:
-    facts = server_status.parse_srvr(SRVR)
-    assert facts["version"] == "3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC"
+    facts = parse_srvr(SRVR)
+    assert facts["version"] == "3.9.5-zkd-1.3.0, built on 2026-11-22 18:12 UTC"
     assert (facts["mode"], facts["zxid"], facts["node_count"]) == ("standalone", "0x19", 6)
     assert facts["latency_avg_ms"] == 0.8714
 
 
+def test_a_garbled_value_costs_only_its_own_fact() -> None:
+    facts = parse_srvr(SRVR.replace("0x19", "0xg").replace("0.8714", "nan"))
+    assert parse_srvr(SRVR).keys() - facts.keys() == {"zxid", "latency_avg_ms"}
+    assert parse_srvr("no: answer") == {}
+    assert parse_mntr("zk_uptime\tinf\nzk_watch_count\t3\n") == ({"watch_count": 3}, {})
+
+
 def test_mntr_is_read() -> None:
-    facts, processes = server_status.parse_mntr(MNTR)
+    facts, processes = parse_mntr(MNTR)
     assert facts == {
         "uptime_ms": 90061000,
         "watch_count": 3,
@@ -50,8 +58,8 @@ def test_mntr_is_read() -> None:
 
 
 def test_the_table_has_a_column_a_server() -> None:
-    good = server_status.ServerStatus("a:1", serving=True, facts=server_status.parse_srvr(SRVR))
-    facts, good.processes = server_status.parse_mntr(MNTR)
+    good = server_status.ServerStatus("a:1", serving=True, facts=parse_srvr(SRVR))
+    facts, good.processes = parse_mntr(MNTR)
     good.facts |= facts
     bad = server_status.ServerStatus("b:2", error="Connection refused")
     table = {row[0]: row[1:] for row in rows([good, bad])}
@@ -109,24 +117,19 @@ STATES: dict[str, tuple[dict[str, str], int, list[str], str]] = {
     "writes wait": (
         {"srvr": f"{SRVR}{WRITES_WAIT}no room\nCode: disk_full\n"}, 1, ["disk_full"], "no room"
     ),
-    "writes wait at 1.1.0": (
-        {"srvr": f"{SRVR}{WRITES_WAIT}the disk is full\n"}, 1, ["disk_full"], "the disk is full"
-    ),
-    "writes wait at 1.1.0 for another reason": (
-        {"srvr": f"{SRVR}{WRITES_WAIT}a stall\n"}, 1, ["writes_wait"], "a stall"
+    "too old": (
+        {"srvr": SRVR.replace("1.3.0", "1.2.0")}, 0, ["release_too_old"], "1.2.0"
     ),
     "read-only mode": (
         {"srvr": SRVR.replace("standalone", "read-only")}, 1, ["read_only"], "read-only"
     ),
     "no quorum": (
-        {"srvr": f"This instance is not currently serving requests\n{REASON}no leader\n"},
+        {"srvr": f"This instance is not currently serving requests\n{REASON}no leader\n"
+                 "Code: no_leader\n"},
         1, ["no_leader"], "This instance is not currently serving requests: no leader",
     ),
     "one process is silent": (
         {"srvr": f"{SRVR}Missing process: storage\n"}, 0, ["process_silent"], "storage"
-    ),
-    "one process of zkd 1.1 is silent": (
-        {"srvr": f"{SRVR}storage did not answer in time\n"}, 0, ["process_silent"], "storage"
     ),
     "no descriptors": (
         {"srvr": SRVR, "mntr": "zk_open_file_descriptor_count\t99\n"
@@ -234,7 +237,6 @@ def test_problems_keep_the_released_exit_statuses(
     [
         ("all is well", []),
         ("writes wait", ["disk_full"]),
-        ("writes wait at 1.1.0", ["disk_full"]),
         ("read-only mode", ["no_leader"]),
         ("no quorum", ["no_leader"]),
         ("one process is silent", ["process_silent"]),

@@ -99,7 +99,7 @@ def test_a_copy_neither_finds_nor_takes_the_sockets_of_the_original(tmp_path: Pa
             make_runtime_dir([sockets], copy)
 
 
-def test_a_server_of_an_earlier_release_is_recognized_by_its_lock(tmp_path: Path) -> None:
+def test_a_server_without_a_statement_is_recognized_by_its_lock(tmp_path: Path) -> None:
     """This process acts as its storage process."""
     data, copy, sockets = tmp_path / "data", tmp_path / "copy", tmp_path / "sockets"
     data.mkdir()

@@ -1,7 +1,7 @@
 """The queries and commands that a QUERY carries, and their encoding on the bus.
 
-The form is fixed: after an upgrade of the package, a new `zkd` command talks to a server of an
-earlier release until that server is restarted. A process ignores what it does not know.
+The form is fixed: after an upgrade of the package, a new `zkd` command talks to a server of the
+previous release until that server is restarted. A process ignores what it does not know.
 zkd/telemetry/status/answers.py describes the replies.
 """
 
@@ -184,8 +184,7 @@ def pack(query: Query) -> dict[str, Any]:
     if isinstance(query, AskMembers):
         return {"parts": [], "members": tuple(query)}
     if isinstance(query, Order):
-        needed = ["ensemble"] if query == Reset("observers") else []  # by earlier releases
-        return {"parts": needed, _NAMES[type(query)]: query[0]}
+        return {"parts": [], _NAMES[type(query)]: query[0]}
     return {"console": (_NAMES[type(query)], tuple(query))}
 
 

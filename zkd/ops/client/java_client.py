@@ -23,7 +23,7 @@ from zkd.ops.client.addresses import ANY_HOST, joined
 from zkd.ops.client.login import SERVICE
 from zkd.ops.client.profile import Warn
 from zkd.ops.client.tls import Tls
-from zkd.ops.client.words import ask, values_in
+from zkd.ops.client.words import ask, parse_srvr
 
 A = TypeVar("A", bound=Access)
 
@@ -184,8 +184,8 @@ def mode(port: ClientPort, client: JavaClient) -> str:
         answer = ask(port.host, port.number, "srvr", WITHIN_S, tls)
     except OSError as error:
         raise OperatorError(str(error.strerror or error), address) from None
-    if reported := values_in(answer, ":").get("Mode"):
-        return reported
+    if reported := parse_srvr(answer).get("mode"):
+        return str(reported)
     raise OperatorError(" ".join(answer.split())[:500] or "the connection was closed", address)
 
 

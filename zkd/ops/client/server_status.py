@@ -6,8 +6,6 @@ zkd's `info` is used. This also works with Apache ZooKeeper.
 
 from __future__ import annotations
 
-import math
-import re
 import shlex
 import ssl
 import time
@@ -17,12 +15,22 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from zkd.base import releases
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.system import network
 from zkd.config.tls.names import without_root
 from zkd.ops.client.addresses import address_of, split
 from zkd.ops.client.tls import Tls, WrongHost
-from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
+from zkd.ops.client.words import (
+    NOT_SERVING,
+    REFUSED,
+    ask,
+    knows_info,
+    numbers_in,
+    parse_mntr,
+    parse_srvr,
+    values_in,
+)
 from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import Problem, Symptoms, problems
 from zkd.telemetry.status.reasons import (
@@ -37,9 +45,6 @@ from zkd.telemetry.status.reasons import (
 
 if TYPE_CHECKING:
     from zkd.ops.client.session import Client
-
-HOLDS = "Last transaction: "
-"""How a line begins that zkd adds to `srvr` (zkd/telemetry/status/four_letter_words.py)."""
 
 PATIENCE_S = 1.0
 """How long a client tries before the servers are asked why it gets no connection."""
@@ -61,8 +66,6 @@ _SEE_LOG = "see the server's log"
 _OR_REVOKED = f"or a CA of this client's certificate is revoked; {_SEE_LOG}"
 """A further cause of a closed TLS connection. The server sends no alert for a revoked CA."""
 _NO_TLS = "WRONG_VERSION_NUMBER"
-_HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
-_PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
 WITHIN_S = 1.0
 TLS, HTTP = "TLS", "HTTP"
 OF_SERVICE = frozenset(("no_answer", "no_leader", "not_serving", "writes_wait", "disk_full"))
@@ -165,7 +168,7 @@ def _ask_words(status: ServerStatus, timeout_s: float, tls: Tls | None) -> tuple
             _by_isro(status, ask(host, port, "isro", timeout_s, tls))
         elif "Mode:" not in srvr:
             _not_serving(status, srvr)
-            status.facts |= _held(srvr) | parse_feed(srvr)
+            status.facts |= parse_srvr(srvr)
             if not status.error:
                 _guess(status, tls, is_closed=True)
         if status.error:
@@ -186,8 +189,7 @@ def _ask_words(status: ServerStatus, timeout_s: float, tls: Tls | None) -> tuple
         status.is_port_closed = isinstance(error, ConnectionRefusedError)
         return "", ""
     status.serving = True
-    if srvr:
-        status.facts |= parse_srvr(srvr)
+    status.facts |= parse_srvr(srvr)
     if info and REFUSED not in info:
         status.facts |= parse_mntr(info)[0]
     if REFUSED not in mntr:
@@ -263,13 +265,6 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
     else:
         status.fail(code or "not_serving", f"{first}: {text}" if text else first)
     status.waits = NOT_SERVING in first
-
-
-def _held(srvr: str) -> dict[str, Any]:
-    """Return the last logged zxid and its epoch from `srvr`. Only a zkd member that does not serve
-    reports them."""
-    match = _HELD.search(srvr)
-    return {"logged_zxid": match[1], "logged_epoch": int(match[2])} if match else {}
 
 
 def _by_isro(status: ServerStatus, isro: str) -> None:
@@ -355,11 +350,7 @@ def _mend_exposed(facts: Mapping[str, Any]) -> str:
 def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
     """Return the symptoms that four-letter commands show, also on Apache ZooKeeper."""
     code, mode = status.hindrance.code, status.facts.get("mode", "")
-    metrics = {}
-    for name, value in values_in(mntr).items():
-        with suppress(ValueError):
-            if math.isfinite(number := float(value)):
-                metrics[name.removeprefix("zk_")] = number
+    old = releases.too_old("this server", status.facts.get("version", ""))
     return Symptoms(
         answers=status.serving or status.waits,
         serving=status.serving,
@@ -368,68 +359,12 @@ def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
         reason=status.hindrance if status.waits else Reason(code, status.error or ""),
         kept=0 if status.serving else kept_in(srvr),
         silent=missing_in(srvr) if status.serving else (),
-        complaints=reasons_in(srvr, PROBLEM) if status.serving else (),
-        metrics=metrics,
+        complaints=[*reasons_in(srvr, PROBLEM), *filter(None, [old])] if status.serving else (),
+        metrics=numbers_in(mntr),
         exposed_remedy=_mend_exposed(status.facts),
     )
 
 
-def parse_srvr(text: str) -> dict[str, Any]:
-    """The facts in an answer to `srvr`."""
-    values = values_in(text, ":")
-    least, average, greatest = values["Latency min/avg/max"].split("/")
-    return {
-        "version": values["Zookeeper version"],
-        "mode": values["Mode"],
-        "zxid": values["Zxid"],
-        "latency_min_ms": float(least),
-        "latency_avg_ms": float(average),
-        "latency_max_ms": float(greatest),
-        "connections": int(values["Connections"]),
-        "outstanding": int(values["Outstanding"]),
-        "packets_received": int(values["Received"]),
-        "packets_sent": int(values["Sent"]),
-        "node_count": int(values["Node count"]),
-    }
-
-
-def parse_mntr(text: str) -> tuple[dict[str, Any], dict[str, dict[str, float]]]:
-    """The facts in an answer to `mntr` or `info`, and the processes that it names."""
-    values = values_in(text)
-    facts: dict[str, Any] = {
-        name: int(float(values[key])) for name, key in _MNTR.items() if key in values
-    }
-    if "zk_zkd_ensemble_id" in values:
-        facts["ensemble_id"] = values["zk_zkd_ensemble_id"]
-    facts |= parse_feed(text)
-    processes: dict[str, dict[str, float]] = {}
-    for key, value in values.items():
-        if match := _PROCESS_METRIC.fullmatch(key):
-            name = match[1].replace("_", " ")
-            processes.setdefault(name, {})[match[2].removesuffix("_total")] = float(value)
-    return facts, processes
-
-
-_MNTR = {
-    "uptime_ms": "zk_uptime",
-    "sessions": "zk_global_sessions",
-    "watch_count": "zk_watch_count",
-    "ephemerals": "zk_ephemerals_count",
-    "data_bytes": "zk_approximate_data_size",
-    "open_files": "zk_open_file_descriptor_count",
-    "open_files_max": "zk_max_file_descriptor_count",
-    "missing_processes": "zk_missing_processes",
-    "connections_refused": "zk_connection_rejected",
-    "requests_throttled": "zk_throttled_ops",
-    "compiled": "zk_zkd_compiled",
-    "tree_damage": "zk_zkd_tree_damage_total",
-    "rescued_trees": "zk_zkd_rescued_trees",
-    "disk_free_bytes": "zk_zkd_disk_free_bytes",
-    "disk_total_bytes": "zk_zkd_disk_total_bytes",
-    "server_id": "zk_zkd_server_id",
-    "tree_bytes": "zk_zkd_data_dir_bytes",
-    "log_bytes": "zk_zkd_log_dir_bytes",
-}
 _CONF = {
     "server_id": "serverId",
     "client_port": "clientPort",

@@ -118,9 +118,7 @@ def _with_log(
     """Return the requests in the answers with the zxids and results of writes, and the wanted
     writes that only the log has."""
     entries = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
-    answer = next(iter(answers.values()), {})
-    if "log_dir" not in answer:  # the server runs an older version
-        return entries
+    answer = next(iter(answers.values()))
     applied = max(frontend["applied"] for frontend in answers.values())
     faults: list[str] = []
     log = newest(Path(answer["log_dir"]), applied, below, faults.append)

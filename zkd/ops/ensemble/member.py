@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from zkd.base.releases import release_in
 from zkd.config.servers import PARTICIPANT, Membership, ServerLine
 from zkd.ops.client.server_status import ServerStatus
 
-_ZKD = re.compile(r"zkd-([^\s,]+)")
 _RELEASE = re.compile(r"[\d.]*\d")
 
 
@@ -73,7 +73,7 @@ class MemberInfo:
 
     @property
     def version(self) -> str:
-        """The release alone: "zkd 0.2.0", or "3.8.0" of Apache ZooKeeper."""
+        """The release alone: "zkd 1.3.0", or "3.8.0" of Apache ZooKeeper."""
         return short_version(str(self.status.facts.get("version", "")))
 
     @property
@@ -84,7 +84,7 @@ class MemberInfo:
         if tree < 0 or log < 0:  # a server reports -1 if its storage process does not answer
             return None
         one_folder = facts.get("data_dir") == facts.get("data_log_dir")
-        if one_folder and not _ZKD.search(str(facts.get("version", ""))):
+        if one_folder and not release_in(str(facts.get("version", ""))):
             return max(tree, log)  # Apache ZooKeeper counts the whole directory both times
         return tree + log
 
@@ -102,8 +102,8 @@ class MemberInfo:
 
 def short_version(text: str) -> str:
     """The release in a server's version, which also tells when it was built."""
-    if match := _ZKD.search(text):
-        return f"zkd {match[1]}"
+    if own := release_in(text):
+        return f"zkd {own}"
     release = _RELEASE.match(text)
     return release[0] if release else text
 

@@ -17,8 +17,8 @@ from zkd.base.errors import OperatorError
 from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import address_of, joined, split
-from zkd.ops.client.server_status import ServerStatus, inquire, inquire_all, parse_srvr
-from zkd.ops.client.words import ask
+from zkd.ops.client.server_status import ServerStatus, inquire, inquire_all
+from zkd.ops.client.words import ask, parse_srvr
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.local import listeners
 from zkd.ops.local.members import ask as ask_members
@@ -262,5 +262,5 @@ def _zxid_at(server: str, access: Access) -> int | None:
     try:
         srvr = ask(*address_of(server), "srvr", access.timeout_s, access.context())
         return int(parse_srvr(srvr)["zxid"], 16)
-    except (OSError, KeyError, ValueError):
+    except (OSError, KeyError):
         return None

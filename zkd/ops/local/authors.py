@@ -94,7 +94,7 @@ def why_unknown(session: int, zxid: int, replies: Replies) -> Reason:
     opener = session >> 56 & 0xFF
     home = next((sid for sid in everyone if sid & 0xFF == opener), None)
     is_about_itself = home is not None or not replies.own_id or bool(replies.silent)
-    if everyone == [replies.own_id] and is_about_itself:  # an earlier release names no members
+    if everyone == [replies.own_id] and is_about_itself:
         own = obstacles.get(replies.own_id)
         return Reason(own.code, f"This server {own}.") if own else NOT_RECORDED
     opened = f"The session was opened on server {opener if home is None else home}"
@@ -111,10 +111,6 @@ def why_unknown(session: int, zxid: int, replies: Replies) -> Reason:
 def _of_silence(why: Silence) -> Reason:
     if why.reason == "apache":
         return Reason("not_recorded", "runs Apache ZooKeeper and records no clients")
-    if why.reason == "older":
-        return Reason(
-            "older_release", "runs an earlier release of zkd and does not share its clients"
-        )
     return Reason("no_answer", f"did not answer ({why.text})")
 
 

@@ -7,7 +7,6 @@ nothing. An answer may have more fields than its shape, because later releases a
     [shape]           a list of any length
     (shape, shape)    a list of exactly these items
     OrNull(shape)     null, or that shape
-    OrAbsent(shape)   that shape, in a field that an earlier release does not send
     a function        a value for which it is true
 """
 
@@ -27,13 +26,6 @@ _LIMIT: Final = 1 << 64
 @dataclass(frozen=True, slots=True)
 class OrNull:
     """A shape that also admits null. Its field must be present nevertheless."""
-
-    shape: Shape
-
-
-@dataclass(frozen=True, slots=True)
-class OrAbsent:
-    """The shape of a field that may be missing."""
 
     shape: Shape
 
@@ -101,8 +93,7 @@ _SESSION_COST: Final = {
 }  # fmt: skip
 _TOP_LISTS: Final = {
     "reads": [_TOP_ROW], "writes": [_TOP_ROW], "watches": [_TOP_ROW], "sessions": [_TOP_ROW],
-    "users": [_TOP_ROW], "costly_paths": OrAbsent([_TOP_ROW]),
-    "costly_sessions": OrAbsent([_SESSION_COST]),
+    "users": [_TOP_ROW], "costly_paths": [_TOP_ROW], "costly_sessions": [_SESSION_COST],
 }  # fmt: skip
 _RECENT_REQUEST: Final = {
     "time_ms": _time, "op": _text, "path": _text, "operations": _whole, "request_bytes": _whole,
@@ -114,7 +105,7 @@ _SLOW_REQUEST: Final = {
 }  # fmt: skip
 _PROBLEM: Final = {
     "severity": _text, "code": _text, "text": _text, "action": _text, "runbook": OrNull(_text),
-    "member": OrNull(_whole), "since_ms": OrNull(_whole), "reason_code": OrAbsent(OrNull(_text)),
+    "member": OrNull(_whole), "since_ms": OrNull(_whole), "reason_code": OrNull(_text),
 }  # fmt: skip
 _FACTS: Final = {
     "version": _text, "console_url": OrNull(_text), "client_addresses": [_text],
@@ -123,7 +114,7 @@ _FACTS: Final = {
 LOAD: Final = {
     "connections": OrNull(_whole), "latency_ms": OrNull(_number), "uptime_ms": OrNull(_number),
     "fed_by": OrNull(_whole), "data_age_seconds": OrNull(_number),
-    "reason": OrAbsent(OrNull(_text)), "reason_code": OrAbsent(OrNull(_text)),
+    "reason": OrNull(_text), "reason_code": OrNull(_text),
 }  # fmt: skip
 """The fields of "facts" that the console's overview lists unchanged."""
 _TENANT: Final = {field.name: OrNull(_number) for field in fields(TenantRow)} | {"tenant": _text}
@@ -156,7 +147,7 @@ def _connections(asked: Mapping[str, Any]) -> Shape:
         row = row | {"main_user": _text}
         row = {name: row[name] for name in asked["fields"] if name in row}
     if asked.get("requests"):
-        row = row | {"requests": OrAbsent([_RECENT_REQUEST])}
+        row = row | {"requests": [_RECENT_REQUEST]}
     return {"rows": [row | {"watch_paths": [_text]} if asked["watch_paths"] else row]}
 
 
@@ -205,8 +196,6 @@ def _fault(value: Any, shape: Shape) -> str | None:
     """The path from a value to its first wrong part, followed by what is wrong."""
     if callable(shape):
         return None if shape(value) else " has an unexpected value"
-    if isinstance(shape, OrAbsent):
-        return _fault(value, shape.shape)
     if isinstance(shape, OrNull):
         return None if value is None else _fault(value, shape.shape)
     if isinstance(shape, dict):
@@ -216,8 +205,6 @@ def _fault(value: Any, shape: Shape) -> str | None:
 
 def _fault_of_object(value: dict[str, Any], shape: dict[str, Shape]) -> str | None:
     for name, part in shape.items():
-        if name not in value and isinstance(part, OrAbsent):
-            continue
         if fault := _fault(value[name], part) if name in value else " is missing":
             return f".{name}{fault}"
     return None

@@ -138,20 +138,18 @@ def _wait(sockets: Path, launches: dict[str, int], query: AskMembers) -> dict[st
 
 
 def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Replies:
-    """Join the replies of both processes. A server of an earlier release sends only statistics."""
+    """Join the replies of both processes."""
     own_id = (admin or {}).get("server_id") or (peer or {}).get("server_id") or 0
     results: dict[int, Any] = {}
     if peer is None and admin is not None:
         text = f"the peer process of server {own_id} does not respond, so it was not asked"
-        results = dict.fromkeys(admin.get("members", ()), Silence("error", text))
+        results = dict.fromkeys(admin["members"], Silence("error", text))
     elif peer is not None:
         results = {sid: _read(body) for sid, body in peer.get("bodies", {}).items()}
     if admin is None:
         results[own_id] = Silence("timeout", f"it did not respond within {query.timeout_s:g} s")
-    elif "body" in admin:
-        results[own_id] = _read(admin["body"])
     else:
-        results[own_id] = Silence("older", "it runs an earlier release of zkd")
+        results[own_id] = _read(admin["body"])
     replies = Replies(own_id)
     for sid, result in sorted(results.items()):
         if query.only is None or sid in query.only:

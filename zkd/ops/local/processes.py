@@ -12,19 +12,22 @@ import os
 import re
 import time
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from zmq import ZMQError
 
+from zkd.base import releases
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import decode
 from zkd.base.bus.open_queries import ANSWER_LIMIT_S, OpenQueries
 from zkd.base.bus.places import place
-from zkd.base.bus.queries import Flush, Query, Reply, Statistics
+from zkd.base.bus.queries import AskMembers, Flush, Query, Reply, Statistics
 from zkd.base.errors import OperatorError
+from zkd.base.jute.member_questions import pack_question, read_answer
 from zkd.config import Config
+from zkd.config.holder import SETTINGS
 from zkd.config.runtime import of_a_running_server
 from zkd.ops.archive.callers import Caller
 
@@ -34,16 +37,22 @@ TREE_AGE_S: Final = 2.0
 readers cause."""
 FLUSH_WITHIN_S: Final = 5.0
 FLUSH_POLL_S: Final = 0.05
+RELEASE_WITHIN_S: Final = 1.0
+"""How long a query is delayed by the question for the server's release, if nobody answers it."""
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
 _LAUNCHES: Final = itertools.count()
 """Numbers for the inboxes of queries. Each query has its own inbox, so that threads can ask at the
 same time."""
 
+Wait = Callable[[float, Collection[str]], dict[str, Reply]]
+"""Waits for the named processes, at most until so many seconds after the query, and returns all
+answers so far."""
+
 
 def living(runtime_dir: Path, *kinds: str) -> dict[str, int]:
     """The newest launch of every process that has a socket, or of the processes of these kinds."""
     launches: dict[str, int] = {}
-    for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `asking`
+    for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `_asking`
         if match := _SOCKET.fullmatch(file):
             name = match[1].replace("-", " ")
             if not kinds or name.split(" ")[0] in kinds:
@@ -94,7 +103,7 @@ def try_refresh(config: Config, within_s: float, age_s: float) -> bool:
     with suppress(OperatorError, OSError, ZMQError):
         folder = folder_of_server(config)
         answer = ask_storage(Flush(age_s))
-        zxid = answer.get("flushing_to", 0)  # earlier releases ignore the order
+        zxid = answer.get("flushing_to", 0)
         while answer.get("tree_zxid", zxid) < zxid:
             time.sleep(FLUSH_POLL_S)
             answer = ask_storage(Statistics())
@@ -165,12 +174,29 @@ def _ask(
         return wait(within_s, launches)
 
 
+def asking(folder: Path, launches: dict[str, int], query: Query) -> AbstractContextManager[Wait]:
+    """Send a query to these processes, and yield the wait for their answers. Raises OperatorError
+    if the server is so old that its answers could be misread."""
+    if not (folder / SETTINGS).exists() and (admin := living(folder, "admin")):
+        # Releases before 1.2.0 lack this file, but so does a server that could not write it.
+        question = AskMembers(pack_question("facts", None), RELEASE_WITHIN_S)
+        with _asking(folder, admin, question) as wait:
+            reply = wait(RELEASE_WITHIN_S, admin).get("admin")
+        if reply is not None and _is_too_old(reply):
+            what = "the running server's release is too old for this command"
+            raise OperatorError(what, str(folder), releases.UPGRADE_FIRST, code="release_too_old")
+    return _asking(folder, launches, query)
+
+
+def _is_too_old(reply: Reply) -> bool:
+    if "body" not in reply:  # it does not know questions
+        return True
+    facts = read_answer(reply["body"])
+    return isinstance(facts, dict) and releases.too_old("it", facts["version"]) is not None
+
+
 @contextmanager
-def asking(
-    folder: Path, launches: dict[str, int], query: Query
-) -> Iterator[Callable[[float, Collection[str]], dict[str, Reply]]]:
-    """Send a query to these processes. Yields a function that waits for the named processes, at
-    most until so many seconds after the query, and returns all answers so far."""
+def _asking(folder: Path, launches: dict[str, int], query: Query) -> Iterator[Wait]:
     name, launch = f"console {os.getpid()}", next(_LAUNCHES) % 1_000_000 + 1
     bus = Bus(name, launch, folder)
     bus.launches = launches

@@ -22,7 +22,7 @@ from zkd.ops.local import members
 from zkd.ops.local.members import Replies
 from zkd.telemetry.status.connections import Connection, Paging
 from zkd.telemetry.status.events import TimelineEvent, judged, place_in_time
-from zkd.telemetry.status.top import SessionCost, TopLists, TopRow, costs_of_requests, joined_lists
+from zkd.telemetry.status.top import SessionCost, TopLists, TopRow, joined_lists
 
 Ask = Callable[[str, Mapping[str, Any]], Replies]
 """Asks some members about a topic, with these arguments."""
@@ -158,13 +158,12 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
 
 
 def _top_lists(lists: Mapping[str, Any]) -> TopLists:
-    """The lists in a member's answer. zkd 1.1.0 sends no costs."""
+    """The lists in a member's answer."""
     reads, writes, watches, sessions, users, paths = (
-        [_made(TopRow, row) for row in lists.get(name, ())]
+        [_made(TopRow, row) for row in lists[name]]
         for name in ("reads", "writes", "watches", "sessions", "users", "costly_paths")
     )
-    costs = [_made(SessionCost, row) for row in lists.get("costly_sessions", ())]
-    costs = costs or costs_of_requests(sessions)
+    costs = [_made(SessionCost, row) for row in lists["costly_sessions"]]
     return TopLists(reads, writes, watches, sessions, users, paths, costs)
 
 

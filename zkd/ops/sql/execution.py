@@ -187,7 +187,7 @@ def _connections(
 
 
 def _own_connections(config: Config) -> dict[int, dict[str, Any]]:
-    """Ask the front-ends, if the admin process does not answer or runs an earlier release."""
+    """Ask the front-ends, if the admin process does not answer."""
     try:
         answers = ask(config, ("frontend",), Statistics(["connections"]))
     except (OperatorError, OSError, ZMQError):

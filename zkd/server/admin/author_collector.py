@@ -178,9 +178,7 @@ class Progress:
             begin = after[sid]
             if min(ranges)[0] > begin and not left_out:
                 begin = min(ranges)[0]
-                may_deliver = {
-                    member for member, why in silent.items() if has_callers(member, why, sid)
-                }
+                may_deliver = {member for member, why in silent.items() if why.reason != "apache"}
                 if may_deliver:
                     self._awaited |= may_deliver
                     self.ahead[sid] = begin
@@ -188,12 +186,6 @@ class Progress:
         if self._awaited - silent.keys() - left_out:  # a member has answered, or was removed
             self.ahead, self._awaited = {}, set()
         return complete
-
-
-def has_callers(member: int, why: Silence, server: int) -> bool:
-    """Whether a silent member may have callers of a server. Apache ZooKeeper has no callers, and an
-    earlier release has only its own."""
-    return why.reason != "apache" and (why.reason != "older" or member == server)
 
 
 def end_of_run(zxid: int, ranges: Ranges) -> int:

@@ -56,7 +56,7 @@ def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
     while not answer.exists():
         if time.monotonic() > end:
             what = f"the server did not respond within {RELOAD_WITHIN_S:.0f} s"
-            mend = "look for reload.done in the server's log; servers before zkd 0.4 do not respond"
+            mend = "look for reload.done in the server's log"
             raise OperatorError(what, "", mend, code="timeout")
         time.sleep(_LOOK_AGAIN_S)
     result: dict[str, Any] = json.loads(answer.read_text())

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NotRequired, Self, TypedDict
 
 from zkd.base.errors import Reason
-from zkd.telemetry.status.reasons import STALE, received
+from zkd.telemetry.status.reasons import STALE
 
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
@@ -107,11 +107,12 @@ class Peer(TypedDict):
     hindrance: NotRequired[str]
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""
     hindrance_code: NotRequired[str]
-    """The code of `hindrance`. zkd 1.1 and earlier do not send it."""
     full_member: NotRequired[int]
     """While growth is refused: the ID of the server whose volume the tree has filled."""
     unlisted: NotRequired[list[str]]
     """The ID and the address of each learner of this server that is not a member."""
+    too_old: NotRequired[list[str]]
+    """A sentence for each member whose release is too old."""
     zxid: int
     node_count: int
     session_count: NotRequired[int]
@@ -213,13 +214,15 @@ class Gathered:
             more = f" and {len(unlisted) - 1} more" if unlisted[1:] else ""
             text = f"the tree is replicated to a server that is not a member: {unlisted[0]}{more}"
             found.append(Reason("unlisted_server", text))
+        if self.peer is not None:
+            found += (Reason("release_too_old", text) for text in self.peer.get("too_old", ()))
         return found
 
     @property
     def hindrance(self) -> Reason:
         """Why writes wait or no client is served, if the peer or the supervisor knows it."""
         peer: Mapping[str, Any] = self.peer or {}
-        reason = received(peer.get("hindrance", ""), peer.get("hindrance_code"))
+        reason = Reason(peer.get("hindrance_code", ""), peer.get("hindrance", ""))
         failing = max((frontend.get("failing", "") for frontend in self.answered), default="")
         if failing and (not peer or reason.code == "storage_starting"):
             return Reason("process_failing", f"{failing}; {reason}" if peer else failing)

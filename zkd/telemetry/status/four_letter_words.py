@@ -167,7 +167,7 @@ def _path(path: str) -> str:
 
 
 def _missing(word: str, gathered: Gathered) -> list[str]:
-    """Return the lines that name silent processes. The commands of zkd 1.1 read the sentence."""
+    """Return the lines that name silent processes."""
     labeled = [f"{MISSING}{name}" for name in gathered.missing if word in ("srvr", "stat")]
     return labeled + [f"{name} did not answer in time" for name in gathered.missing]
 

@@ -70,6 +70,7 @@ _PAGES: Final = {
     "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",
     "unlisted_server": "sasl.md",
+    "release_too_old": "operations.md",
     "clock_skew": "ensembles.md",
     "sequence_ceiling": "metrics.md",
     "tenant_near_limit": "tenants.md",
@@ -202,6 +203,9 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         elif code == "unlisted_server":
             action = "Add that server, or stop it. TLS or SASL between servers keeps strangers out."
             yield Problem(WARNING, "unlisted_server", f"{complaint.capitalize()}.", action, None)
+        elif code == "release_too_old":
+            action = "Then upgrade it to this release."
+            yield Problem(WARNING, "release_too_old", f"{complaint.capitalize()}.", action, None)
         else:
             text = f"The server reports that {complaint}."
             yield Problem(

@@ -41,26 +41,6 @@ OWN_FAILURES: Final = frozenset(
 )
 """The codes of failures that a quorum of other servers does not end."""
 
-_BEGINNINGS_UP_TO_1_1: Final = {
-    "no leader": "no_leader",
-    "it takes over the leader's data": "synchronizing",
-    "the disk is full": "disk_full",
-    "its data is older than observer.maxStaleness": "data_too_old",
-    "the tree has no room to grow": "tree_full",
-    "the last reload was refused": "reload_refused",
-}
-_MISSING_UP_TO_1_1: Final = " did not answer in time"
-_KEPT_UP_TO_1_1: Final = "; new connections are refused; clients that still read: "
-"""The texts of zkd 1.1 and earlier, which sent no codes. These texts never change."""
-
-
-def received(text: str, code: str | None) -> Reason:
-    """Return the reason that a server has sent. `code` is None if its release sends no codes."""
-    if code is None:
-        known = _BEGINNINGS_UP_TO_1_1.items()
-        code = next((code for beginning, code in known if text.startswith(beginning)), "")
-    return Reason(code, text)
-
 
 def as_lines(label: str, reason: Reason) -> list[str]:
     """Return the lines of `srvr` for a reason; none for NO_REASON."""
@@ -70,16 +50,15 @@ def as_lines(label: str, reason: Reason) -> list[str]:
 def reasons_in(srvr: str, label: str) -> list[Reason]:
     """Return the reasons with this label in an answer to `srvr`."""
     found = re.finditer(rf"^{label}(.*)(?:\n{CODE}(.*))?", srvr, re.MULTILINE)
-    return [received(match[1], match[2]) for match in found]
+    return [Reason(match[2] or "", match[1]) for match in found]
 
 
 def kept_in(srvr: str) -> int:
     """Return how many clients a server without a leader still answers, according to `srvr`."""
-    match = re.search(rf"(?:^{KEPT}|{_KEPT_UP_TO_1_1})(\d{{1,9}})$", srvr, re.MULTILINE)
+    match = re.search(rf"^{KEPT}(\d{{1,9}})$", srvr, re.MULTILINE)
     return int(match[1]) if match else 0
 
 
 def missing_in(srvr: str) -> list[str]:
     """Return the processes whose parts are missing from an answer to `srvr`."""
-    labeled = re.findall(rf"^{MISSING}(.*)", srvr, re.MULTILINE)
-    return labeled or re.findall(rf"^(.*){_MISSING_UP_TO_1_1}$", srvr, re.MULTILINE)
+    return re.findall(rf"^{MISSING}(.*)", srvr, re.MULTILINE)

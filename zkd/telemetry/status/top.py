@@ -81,18 +81,11 @@ def top_lists(dumps: Iterable[Mapping[str, Any]], limit: int = 20) -> TopLists:
     def rows(name: str) -> list[TopRow]:
         return _rows(every, f"zkd_top_{name}")[:limit]
 
-    sessions = rows("session_requests")
     costs = _ranked_costs(cost for dump in every for cost in _costs(dump))[:limit]
     return TopLists(
-        rows("path_reads"), rows("path_writes"), rows("path_watches"), sessions,
-        rows("user_requests"), rows("path_cost"), costs or costs_of_requests(sessions),
+        rows("path_reads"), rows("path_writes"), rows("path_watches"), rows("session_requests"),
+        rows("user_requests"), rows("path_cost"), costs,
     )  # fmt: skip
-
-
-def costs_of_requests(sessions: Iterable[TopRow]) -> list[SessionCost]:
-    """The costs on a server that reports only numbers of requests, as zkd 1.1.0 does."""
-    busy = (row for row in sessions if row.per_second)
-    return [SessionCost(row.name, row.per_second, row.per_second) for row in busy]
 
 
 def _costs(dump: Mapping[str, Any]) -> Iterable[SessionCost]:

@@ -206,8 +206,7 @@ class LearnerHandler:
         return own.disowns(theirs or EnsembleIdentity())
 
     def check_disk(self, current: int) -> None:
-        """Compare the learner's ACKEPOCH with its mark. Apache ZooKeeper and earlier releases do
-        not do that themselves."""
+        """Compare the learner's ACKEPOCH with its mark. Apache ZooKeeper does not do that."""
         state, sid = self._state, self.sid
         if sid is None or current <= 0 or self.last_zxid == -1 or self.rolled_back is not None:
             return

@@ -24,7 +24,7 @@ RUNS = [
         "ClickHouse",
         VERSIONS,
         "26.9: KeeperMap, S3Queue, `generateSerialID`, replicated tables created and dropped",
-        "`clickhouse.extensions` set, leader killed, rollbacks to zkd 1.0.0 and Apache ZooKeeper",
+        "`clickhouse.extensions` set and removed, leader killed, rollback to Apache ZooKeeper",
         extensions.play,
         install_embedded,
         kinds=(ZKD,),

@@ -10,9 +10,7 @@ from tests.compatibility.applications.clickhouse.bucket import bucket
 from tests.compatibility.applications.clickhouse.programs import Embedded
 from tests.compatibility.applications.mix import Mix
 from tests.compatibility.applications.stage import Recorder, Stage
-from tests.compatibility.contract.record import RELEASES
 from tests.harness.ensemble import APACHE, ZKD
-from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.clickhouse import keeper
 from tests.runner import progress
@@ -128,16 +126,13 @@ class Work:
 
 def play(stage: Stage) -> None:
     members, mix = stage.members, Mix()
-    old = unpack_sources(RELEASES["1.0.0"], stage.directory / "1.0.0")
     files = {f"{number}.csv": b"%d\n" % number for number in range(FILES)}
 
-    def replace(sids: Iterable[int], kind: str, *, key: bool = False, is_old: bool = False) -> None:
-        """Each new server begins empty, because 1.0.0 cannot read a later release's files."""
+    def replace(sids: Iterable[int], kind: str, *, key: bool = False) -> None:
+        """Each new server begins empty."""
         members.settings.pop(KEY, None)
         members.settings |= {KEY: "true"} if key else {}
         for sid in sids:
-            members.sources.pop(sid, None)
-            members.sources |= {sid: old} if is_old else {}
             complaints = list(members.complaints())
             assert not complaints, complaints
             asyncio.run(members.replace(sid, kind))
@@ -151,7 +146,7 @@ def play(stage: Stage) -> None:
         entrances = [recorder.forward(address) for address in members.addresses()]
         work = Work(stage, mix, ",".join(f"{host}:{port}" for host, port in entrances), url)
         work.check("without the key", extended=False)
-        for title, kind in (("zkd 1.0.0", ZKD), ("Apache ZooKeeper", APACHE)):
+        for title, kind in (("zkd without the key", ZKD), ("Apache ZooKeeper", APACHE)):
             replace(members.voters, ZKD, key=True)
             until(offered)
             work.reconnect()
@@ -166,9 +161,9 @@ def play(stage: Stage) -> None:
             spared = {link.target for link in list(recorder.connections)}
             spared.add(members.address(asyncio.run(members.leader())))
             first = next(sid for sid in members.voters if members.address(sid) not in spared)
-            replace([first], kind, is_old=kind == ZKD)
+            replace([first], kind)
             work.check(f"one voter is {title}", extended=False)
-            replace([sid for sid in members.voters if sid != first], kind, is_old=kind == ZKD)
+            replace([sid for sid in members.voters if sid != first], kind)
             work.check(f"all voters are {title}", extended=False)
     assert not recorder.failures, recorder.failures
     stage.checked |= {"rows": work.rounds * ROWS, "files": work.rounds * FILES}

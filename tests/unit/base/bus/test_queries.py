@@ -22,7 +22,7 @@ RELEASED = [
     (q.Statistics(owners=[7]), {"parts": [], "owners": [7]}),
     (q.Reset("connections"), {"parts": [], "reset": "connections"}),
     (q.Reset("server"), {"parts": [], "reset": "server"}),
-    (q.Reset("observers"), {"parts": ["ensemble"], "reset": "observers"}),
+    (q.Reset("observers"), {"parts": [], "reset": "observers"}),
     (q.SetTraceMask(0), {"parts": [], "trace_mask": 0}),
     (q.ShedConnections(5), {"parts": [], "shed": 5}),
     (q.MoveLeader(0), {"parts": [], "move_leader": 0}),

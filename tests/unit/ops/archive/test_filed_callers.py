@@ -137,9 +137,8 @@ def test_a_page_covers_only_what_its_member_has_kept(asked, wanted):
         ([(0, 3), (6, 9)], {}, 3),
         ([(6, 9)], {}, 9),
         ([(6, 9)], {2: "timeout"}, 0),
-        ([(6, 9)], {2: "older"}, 0),
         ([(6, 9)], {4: "unreachable"}, 0),
-        ([(6, 9)], {4: "older", 5: "apache"}, 9),
+        ([(6, 9)], {5: "apache"}, 9),
     ],
 )
 def test_a_gap_is_skipped_only_if_nobody_can_fill_it(ranges, silent, wanted):
@@ -182,7 +181,7 @@ FINE = {"records": True, "applied": 9}
     [
         (Replies(0, {0: FINE}), "not_recorded", [NOT_RECORDED.text]),
         (Replies(0, {0: FINE | {"records": False}}), "not_recorded", ["history.retain=off"]),
-        (Replies(1, {}, {1: Silence("older", "")}), "older_release", []),
+        (Replies(1, {}, {1: Silence("timeout", "")}), "no_answer", []),
         (Replies(1, {1: FINE, 3: FINE}), "not_a_member", [2]),
         (Replies(1, {1: FINE, 2: FINE}), "not_recorded", [2]),
         (Replies(1, {1: FINE, 2: FINE | {"applied": 8}}), "member_behind", [2]),

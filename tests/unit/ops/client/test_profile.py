@@ -191,7 +191,7 @@ def test_a_profile_of_other_servers_never_means_the_service(
 def test_a_server_on_the_default_port_stays_the_default(
     service: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scripts for 0.3.0 mean that server, for example an Apache ZooKeeper beside the service."""
+    """That server is, for example an Apache ZooKeeper beside the service."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         monkeypatch.setattr("zkd.ops.client.access.DEFAULT_PORT", port)
@@ -236,8 +236,6 @@ def test_trees_are_equal_only_under_one_leader() -> None:
     assert verdict([LeaderCheck("a"), LeaderCheck("b")]) is None, "two standalone servers"
 
 
-@pytest.mark.parametrize(
-    ("version", "known"), [("3.9.3-abc", False), ("3.9.4-zkd-0.2.0", False), ("3-zkd-0.10.0", True)]
-)
+@pytest.mark.parametrize(("version", "known"), [("3.9.3-abc", False), ("3.9.6-zkd-1.3.0", True)])
 def test_only_servers_that_know_the_word_info_get_it(version: str, known: bool) -> None:
     assert knows_info(f"Zookeeper version: {version}, built on 2026") is known

@@ -71,7 +71,7 @@ def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
         assert any("Slow requests" in line for line in lines)
 
 
-def test_the_costs_of_members_add_up_and_an_older_member_counts_requests() -> None:
+def test_the_costs_of_members_add_up() -> None:
     def answer(**rates: dict[str, float]) -> dict:
         lists = top_lists([{f"zkd_top_session_{part}_rate": rates[part] for part in rates}])
         others = {"path_depth": 6, "connections": 1, "clients": [], "events": [], "slow": []}
@@ -80,15 +80,10 @@ def test_the_costs_of_members_add_up_and_an_older_member_counts_requests() -> No
     answers = {
         1: answer(operations={"0x1": 1}, bytes={"0x1": 2048}, events={"0x1": 0}),
         2: answer(operations={"0x1": 0}, bytes={"0x1": 0}, events={"0x1": 500}),
-        3: answer(requests={"0x3": 40}),
     }
-    del answers[3]["lists"]["costly_sessions"], answers[3]["lists"]["costly_paths"]
     now = reading(1, [0.1])
     now.top = views.load(lambda *asked: checked(Replies(1, answers), *asked), 20).lists
-    assert now.top.costly_sessions == [
-        SessionCost("0x1", 503, 1, 2048, 500, (2, 1)),
-        SessionCost("0x3", 40, 40, 0, 0, (3,)),
-    ]
+    assert now.top.costly_sessions == [SessionCost("0x1", 503, 1, 2048, 500, (2, 1))]
     lines = screen(figures_of("zk", now, now, [], 0), 80, 24).plain.split("\n")
     first = next(line for line in lines if line.startswith("0x")).split()
     assert (first[:3], first[-2:]) == (["0x1", "@2,1", "1"], ["500", "503"])
@@ -96,9 +91,11 @@ def test_the_costs_of_members_add_up_and_an_older_member_counts_requests() -> No
 
 @pytest.mark.parametrize(("height", "has_reads"), [(24, False), (40, True)])
 def test_a_low_screen_has_fewer_lists_instead_of_shorter_ones(height: int, has_reads: bool) -> None:
-    kinds = "session_requests", "path_cost", "user_requests", "path_reads"
+    kinds = "session_operations", "path_cost", "user_requests", "path_reads"
     rates = {f"zkd_top_{kind}_rate": {f"{kind}{n}": 5.0 for n in range(9)} for kind in kinds}
     now = reading(1, [0.1])
+    for part in ("bytes", "events"):
+        rates[f"zkd_top_session_{part}_rate"] = rates["zkd_top_session_operations_rate"]
     now.top = top_lists([rates])
     figures = replace(
         figures_of("zk", now, now, [], 0),

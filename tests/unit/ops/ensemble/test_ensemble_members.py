@@ -24,8 +24,8 @@ from zkd.cli.ensemble.command import (
 )
 from zkd.config.servers import parse_membership, parse_server
 from zkd.ops.client.access import Access
-from zkd.ops.client.server_status import ServerStatus, parse_mntr
-from zkd.ops.client.words import parse_feed
+from zkd.ops.client.server_status import ServerStatus
+from zkd.ops.client.words import parse_mntr, parse_srvr
 from zkd.ops.ensemble import survey
 from zkd.ops.ensemble.member import MemberInfo, Survey, short_version
 from zkd.ops.ensemble.order import hindrances, irreplaceable, order
@@ -159,7 +159,7 @@ def test_regions_sources_and_ages_are_shown_for_regions_and_waiting_observers(ca
     relayed = parse_mntr("zk_zkd_region\teast\nzk_zkd_fed_by\t1\nzk_zkd_data_age_seconds\t0.25\n")[
         0
     ]
-    cut_off = parse_feed("not serving\nData age: 61.5 s\nRegion: east\n")
+    cut_off = parse_srvr("not serving\nData age: 61.5 s\nRegion: east\n")
     statuses = answered("a", "leader"), answered("b", "observer", **relayed)
     print_table(ensemble(*statuses, answered("c", "follower")))
     assert capsys.readouterr().out.splitlines()[2].split()[-3:] == ["east", "1", "0.2s"]

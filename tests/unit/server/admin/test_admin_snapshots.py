@@ -131,7 +131,7 @@ def test_a_child_whose_server_has_stopped_says_nothing(tmp_path: Path) -> None:
     ("failure", "code"),
     [(NoSnapshot("a", "b", "c", code="truncated"), "truncated"), (OSError(), "")],
 )
-def test_a_server_of_release_1_1_can_read_the_error_of_a_child(
+def test_a_server_of_the_previous_release_can_read_the_error_of_a_child(
     failure: Exception,
     code: str,
     tmp_path: Path,

@@ -60,9 +60,7 @@ def test_the_facts_of_another_member() -> None:
         "version": "3.8.0-abc", "connections": 3,
     }  # fmt: skip
     refused = "is not executed because it is not in the whitelist.\n"
-    assert members.srvr_facts(refused) == members.mntr_facts(refused) == {}
-    mntr = "zk_uptime\t5\nzk_zkd_disk_free_bytes\t7\n"
-    assert members.mntr_facts(mntr) == {"uptime_ms": 5, "disk_free_bytes": 7}
+    assert members.srvr_facts(refused) == {}
 
 
 def test_a_members_own_report_completes_what_its_client_port_shows() -> None:

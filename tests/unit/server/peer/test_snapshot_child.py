@@ -111,7 +111,7 @@ def test_the_child_imports_neither_the_configuration_nor_the_plugins() -> None:
 
 
 @pytest.mark.parametrize("kind", [OperatorError, TreeDamaged])
-def test_a_peer_of_release_1_1_can_read_the_error_of_a_child(
+def test_a_peer_of_the_previous_release_can_read_the_error_of_a_child(
     kind: type[OperatorError], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """That peer starts the new child between an upgrade and its own restart."""

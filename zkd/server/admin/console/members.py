@@ -15,7 +15,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.known_names import Known
 from zkd.base.system.network import SocketAddress, destinations
 from zkd.config.servers import Endpoint, ServerLine
-from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
+from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_mntr, parse_srvr
 from zkd.ops.local import members
 from zkd.ops.local.members import Replies
 from zkd.ops.reasons import reason_fields
@@ -28,43 +28,28 @@ ANSWER_WITHIN_S: Final = 1.5
 ANSWER_BYTES_MAX: Final = 1 << 20
 SRVR_EVERY_S: Final = 2.0
 MNTR_EVERY_S: Final = 30.0
+_OF_SRVR: Final = {
+    "mode": "role", "zxid": "zxid", "latency_avg_ms": "latency_ms", "connections": "connections",
+    "region": "region", "data_age_seconds": "data_age_seconds",
+}  # fmt: skip
+"""The facts of `srvr` that the console shows, with the names of their fields."""
 
 
-def srvr_facts(text: str) -> dict[str, Any]:
-    """The fields of a member in an answer to `srvr`; none if the word was refused."""
-    if NOT_SERVING in text:
-        reason = next(iter(reasons_in(text, REASON)), None)
+def srvr_facts(srvr: str) -> dict[str, Any]:
+    """The fields of a member from its answer to `srvr`; none if the word was refused."""
+    facts = parse_srvr(srvr)
+    fields = {field: facts[name] for name, field in _OF_SRVR.items() if name in facts}
+    if NOT_SERVING in srvr:
+        reason = next(iter(reasons_in(srvr, REASON)), None)
         role = "leader" if reason and reason.code == LEADER_ONLY.code else "looking"
-        return {"role": role, "serving": False} | reason_fields("reason", reason)
-    values = values_in(text, ":")
-    try:
-        return {
-            "role": values["Mode"],
-            "serving": True,
-            "zxid": hex(int(values["Zxid"], 16)),
-            "latency_ms": _finite(values["Latency min/avg/max"].split("/")[1]),
-            "version": values["Zookeeper version"].partition(",")[0],
-            "connections": int(values["Connections"]),
-        }
-    except (KeyError, IndexError, ValueError):
+        return fields | {"role": role, "serving": False} | reason_fields("reason", reason)
+    if "mode" not in facts:
         return {}
+    return fields | {"serving": True, "version": facts.get("version", "").partition(",")[0]}
 
 
-def mntr_facts(text: str) -> dict[str, Any]:
-    """The fields of a member in an answer to `mntr`; none if the word was refused."""
-    values = values_in(text)
-    facts: dict[str, Any] = {}
-    with suppress(KeyError, ValueError):
-        facts["uptime_ms"] = int(values["zk_uptime"])
-        free = (int(text) for key, text in values.items() if key.endswith("zkd_disk_free_bytes"))
-        facts["disk_free_bytes"] = min(free)
-        facts["disk_total_bytes"] = int(values["zk_zkd_disk_total_bytes"])
-    return facts
-
-
-def _finite(text: str) -> float | None:
-    number = float(text)
-    return number if 0 <= number < float("inf") else None
+def _of_mntr(text: str | None, *names: str) -> dict[str, Any]:
+    return {name: fact for name, fact in parse_mntr(text or "")[0].items() if name in names}
 
 
 class MemberProbes:
@@ -89,15 +74,15 @@ class MemberProbes:
         _, srvr = self._answer(endpoint, "srvr", SRVR_EVERY_S)
         if srvr is None:
             return {"role": "down", "serving": False}
-        facts = srvr_facts(srvr) | parse_feed(srvr)
+        facts = srvr_facts(srvr)
         if feeds and facts.get("serving") and knows_info(srvr):
             _, text = self._answer(endpoint, "info", SRVR_EVERY_S)
             if text is not None and REFUSED in text:
                 _, text = self._answer(endpoint, "mntr", SRVR_EVERY_S)
-            facts |= parse_feed(text or "")
+            facts |= _of_mntr(text, "region", "fed_by", "data_age_seconds")
         if facts.get("serving"):
             asked, mntr = self._answer(endpoint, "mntr", MNTR_EVERY_S)
-            facts |= mntr_facts(mntr or "")
+            facts |= _of_mntr(mntr, "uptime_ms", "disk_free_bytes", "disk_total_bytes")
             if "uptime_ms" in facts:
                 facts["uptime_ms"] += int((time.monotonic() - asked) * 1000)
         return facts

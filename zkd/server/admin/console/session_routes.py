@@ -97,7 +97,7 @@ def session(call: Call) -> Json:
         "ephemerals": count,
         "ephemeral_paths": [path for path in owned if path in readable],
         "watch_paths": [path for path in watched if path in visible],
-        "requests": _shown_requests(call, row["requests"]) if "requests" in row else None,
+        "requests": _shown_requests(call, row["requests"]) if row else None,
         **member_fields(call, connections.replies),
     }
 

@@ -4,7 +4,7 @@ The Zab core (`zkd/zab`) decides who leads and what is committed, and does no I/
 parts of this map. Each entry imports only those below it:
 
     process         creates the parts, and routes bus messages and the core's outputs to them
-    reporting/      answers operators: status, joining, lag
+    reporting/      answers operators: status, joining, lag, releases
     lifecycle       begins and ends cores, and switches roles
     coordination/   what members agree on outside Zab: leader_move, succession, headroom, clickhouse
     health/         what keeps a member from serving: blockers, extent, divergence

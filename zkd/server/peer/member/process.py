@@ -28,6 +28,7 @@ from zkd.server.peer.member.network.network import Network
 from zkd.server.peer.member.network.questions import MemberQuestions
 from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.server.peer.member.reporting.lag import LearnerMonitor
+from zkd.server.peer.member.reporting.releases import MemberReleases
 from zkd.server.peer.member.reporting.status import MemberStatus
 from zkd.server.peer.member.roles.leader import LeaderRole
 from zkd.server.peer.member.roles.learner import LearnerRole
@@ -103,11 +104,12 @@ class MemberProcess:
         self.questions = MemberQuestions(
             config, parts.bus, network.election.port, lifecycle.identity.current
         )
+        self.releases = releases = MemberReleases(self.questions, parts.log)
         self.clickhouse = ClickHouseVoters(
             config.my_id or 0, parts.log, driver, network.election, parts.frontends
         )
         self.status = MemberStatus(
-            child, parts, sessions, driver, service, network, lifecycle, move, metrics
+            child, parts, sessions, driver, service, network, lifecycle, move, metrics, releases
         )
         self.status.register(self.learners)
         self.handlers = self._handlers()
@@ -332,6 +334,7 @@ class MemberProcess:
         self.learners.tick(now)
         self.headroom.tick(now, leads=isinstance(service.role, LeaderRole))
         self.network.ports.tick(now)
+        self.releases.tick(now)
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:
             candidates = self.learners.in_step() - self.headroom.full_members()

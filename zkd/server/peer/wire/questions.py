@@ -208,12 +208,10 @@ class Asking:
         if not self._hung_up:
             self._hung_up, self._attempt_at = True, None
             self._connect()
-        elif self._port.connected_at(self._sid):
-            self._hold(Silence("older", "it runs zkd 0.8.0 or earlier"), HOLD_UNKNOWN_S)
         else:
             text = (
-                "it closes the connection: it does not run zkd 1.0.0 or later, or it does not "
-                "accept this server's TLS or SASL settings"
+                "it closes the connection: it does not accept this server's TLS or SASL settings, "
+                "or it runs neither zkd 1.3.0 nor a later release"
             )
             self._hold(Silence("refused", text), HOLD_UNKNOWN_S)
 

@@ -130,15 +130,15 @@ def test_a_slow_topic_does_not_make_a_member_silent(on_loop: OnLoop) -> None:
     on_loop(work())
 
 
-def test_an_older_member_is_left_alone_until_it_restarts(on_loop: OnLoop) -> None:
+def test_a_member_that_hangs_up_is_left_alone_until_it_restarts(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Group() as group:
             line, member = await pair(group)
             group.nets[2].admit_asker = None
             group.nets[1].send(2, VOTE)
             await until(lambda: group.nets[1].connected_at(2))
-            assert (await ask(line)).reason == "older"
-            assert ask(line).result().reason == "older"
+            assert (await ask(line)).reason == "refused"
+            assert ask(line).result().reason == "refused"
             await group.stop(2)
             (await group.start(2)).admit_asker = member.askers.admit
             group.nets[2].send(1, VOTE)

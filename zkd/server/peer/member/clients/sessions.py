@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 CROWD: Final = 0
 """The session ID by which a learner reports clients that wait for TLS handshakes. No session has
-it, so Apache ZooKeeper and earlier releases ignore it."""
+it, so Apache ZooKeeper ignores it."""
 
 
 class MemberSessions(SessionTable):

@@ -1,7 +1,7 @@
 """Carries each learner's headroom to the leader, and the leader's decision to the learners.
 
-Both travel on the side connection, which Apache ZooKeeper lacks, and on which earlier releases of
-zkd ignore unknown packets. An observer master or a relay passes on only the decision.
+Both travel on the side connection, which Apache ZooKeeper lacks. An observer master or a relay
+passes on only the decision.
 """
 
 from __future__ import annotations

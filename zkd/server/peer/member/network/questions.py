@@ -81,6 +81,16 @@ class MemberQuestions:
             else:
                 self._members[sid].ask(query.body, query.timeout_s, partial(take, sid))
 
+    def ask_one(self, sid: int, body: bytes, timeout_s: float, then: Then) -> None:
+        """Send this process's own question to a member of `connected`."""
+        self._members[sid].ask(body, timeout_s, then)
+
+    def connected(self) -> set[tuple[int, float]]:
+        """Return the ID and the start of the election connection of each member that runs zkd."""
+        self.members_changed()
+        heard = (sid for sid in self._members if self._port.last_notification(sid))
+        return {(sid, self._port.connected_at(sid)) for sid in heard if not self._is_apache(sid)}
+
     def members_changed(self) -> None:
         """Keep one query client for each other member of the active configuration."""
         others = self._config.membership.servers.keys() - {self._config.my_id}

@@ -1,7 +1,4 @@
-"""Describes a member's way into service: its present step, its progress, and its failures.
-
-The commands of zkd 1.1 recognize `no_leader` and `synchronizing` by their first words.
-"""
+"""Describes a member's way into service: its present step, its progress, and its failures."""
 
 from __future__ import annotations
 

@@ -33,6 +33,7 @@ from zkd.zab.learning.learner import Learner
 if TYPE_CHECKING:
     from zkd.server.peer.member.lifecycle import Lifecycle
     from zkd.server.peer.member.network.network import Network
+    from zkd.server.peer.member.reporting.releases import MemberReleases
     from zkd.server.peer.wire.link import Link
     from zkd.telemetry.metrics.registry import Metrics
     from zkd.zab.leading.learner_handler import LearnerHandler
@@ -240,6 +241,7 @@ class MemberStatus:
         lifecycle: Lifecycle,
         leader_move: LeaderMove,
         metrics: MemberMetrics,
+        releases: MemberReleases,
     ) -> None:
         self._child = child
         self._config = child.config
@@ -251,6 +253,7 @@ class MemberStatus:
         self._lifecycle = lifecycle
         self._leader_move = leader_move
         self._metrics = metrics
+        self._releases = releases
 
     def register(self, learners: LearnerMonitor) -> None:
         """Add a member's gauges to the metrics of the process."""
@@ -319,6 +322,8 @@ class MemberStatus:
             answer["fed_by"] = self._network.connector.learner_master
         if others := unlisted(core, self._network.links.by_number):
             answer["unlisted"] = others
+        if too_old := self._releases.too_old():
+            answer["too_old"] = too_old
         if service.leads:
             answer["proposal_sizes"] = self._metrics.proposal_sizes
         elif core.server_state is ServerState.OBSERVING:
