@@ -50,7 +50,7 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
     """The others serve; it hears nothing, and comes in as soon as it knows it."""
     wrong = tmp_path / "wrong.yaml"
     users.write(wrong, {"servers": {"member": users.hashed("member", "servers", "guessed")}})
-    with Ensemble(ready=False, **REQUIRED, **{"sasl.users": users_file}) as ensemble:
+    with Ensemble(**REQUIRED, **{"sasl.users": users_file}) as ensemble:
         ensemble.servers[3].stop()
         ensemble.servers[3]._settings["sasl.users"] = str(wrong)
         ensemble.servers[3].start()
@@ -106,8 +106,9 @@ def secrets(
         yield jaas, {"quorum.auth.kerberos.servicePrincipal": principal}
 
 
+@pytest.mark.needs("kerberos")
 @pytest.mark.suite("ensembles")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("secrets", ["DIGEST-MD5", "GSSAPI"], indirect=True)
 def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
     """Each kind leads the other once, and logs in at it on both ports."""
