@@ -26,12 +26,7 @@ KERBEROS_PACKAGES := gcc libkrb5-dev
 # The library of plugins/zkd-auth-ldap. It is built too.
 LDAP := python-ldap
 LDAP_PACKAGES := gcc libldap2-dev libsasl2-dev
-# What tests need of Debian: Apache ZooKeeper, the C client's library, Node.js, systemd, a wall clock
-# that jumps, curl, a Kerberos realm, an LDAP server, a browser, programs for backups, tools for Java
-# and Go, and tools for network namespaces and disks.
-SYSTEM_PACKAGES := gcc zookeeper libzookeeper-mt-dev libssl-dev npm procps systemd faketime curl \
-    prometheus krb5-kdc krb5-admin-server krb5-user chromium restic rclone maven \
-    default-jdk-headless golang-go slapd iproute2 e2fsprogs
+SYSTEM_PACKAGES = $(shell $(PYTHON) -m tests.needs)
 # This file exists when the cache has the jars that these sources name. All checkouts share it.
 DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword $(shell cat \
     tests/downloads.py tests/compatibility/clients/builds.py tests/harness/apache.py \
@@ -59,23 +54,23 @@ UNCOMPILED = true
 endif
 # The tests' first set-up includes compiling. After an edit they run as plain Python, until
 # `make compile`.
-COMPILE_ONCE := $(if $(filter 0,$(ZKD_COMPILE)),compile,$(if $(wildcard $(VENV)/.ldap),,compile))
+COMPILE_ONCE := $(if $(filter 0,$(ZKD_COMPILE)),compile,$(if $(wildcard $(VENV)/.compiled),,compile))
 FOR_TESTS := $(COMPILE_ONCE) $(VENV)/.ldap system bytecode
 
-.PHONY: help run quick check test suite release bench docs dist wheels deb setup compile clean
+.PHONY: help run quick check test test-rest suite release bench docs dist wheels deb setup compile clean
 .PHONY: announce system downloads bytecode site
 
 help:  ## this list
-	@sed -nE 's/^([a-z]+):.*## (.*)/\1 \2/p' Makefile | \
-	    while read -r target text; do printf 'make %-8s %s\n' "$$target" "$$text"; done
-	@echo "ARGS='...' passes arguments to quick, test, suite and bench."
+	@sed -nE 's/^([a-z-]+):.*## (.*)/\1 \2/p' Makefile | \
+	    while read -r target text; do printf 'make %-9s %s\n' "$$target" "$$text"; done
+	@echo "ARGS='...' passes arguments to quick, test, test-rest, suite and bench."
 
 run: $(VENV)/.run $(VENV)/.headers  ## a standalone server on 127.0.0.1:2181, with data in ./zkd-data (ZKD_PORT, ZKD_DATA)
 	@! $(UNCOMPILED) || { $(call compile,--no-wait); }
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
 
-quick: $(VENV)/.dev  ## for each edit: ruff and the unit tests; needs no Debian package, compiler or root
+quick: $(VENV)/.dev  ## for each edit: ruff and the unit tests
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins
@@ -87,10 +82,13 @@ check: $(VENV)/.kerberos $(BIOME)  ## ruff and mypy; Biome for the console's Jav
 	$(BIN)/biome check --error-on-warnings
 	$(BIN)/mypy zkd $(wildcard plugins/*)
 
-test: announce $(FOR_TESTS)  ## for each change: also the tests on real servers; installs Debian packages as root
+test: announce $(VENV)/.dev $(COMPILE_ONCE) bytecode  ## for each change: also the tests on real servers; needs no root
+	$(BIN)/python -m pytest --tier=test -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
+
+test-rest: $(FOR_TESTS)  ## the tests that need root, Java or other programs; installs Debian packages
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
 	    echo "the tests that need this download will try it again"
-	$(BIN)/python -m pytest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
+	$(BIN)/python -m pytest --tier=rest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
 # The program sets up the rest itself, after it has checked the names and the commit.
 release: $(VENV)/.dev  ## for each release: CI and the suites that are due, or those in NAME='...'; one verdict
@@ -127,7 +125,7 @@ deb:  ## the Debian package, in dist/
 	@./.ci/system-packages build-essential debhelper libkrb5-dev python3-dev python3-venv
 	conf/debian/build dist
 
-setup: $(VENV)/.ldap $(VENV)/.compiled downloads  ## installs, compiles and downloads all that `make test` needs
+setup: $(VENV)/.ldap $(VENV)/.compiled downloads  ## installs, compiles and downloads all that `make test` and `make test-rest` need
 
 compile: $(VENV)/.compiled  ## compiles the modules that serve requests; after an edit, tests run as plain Python until then
 
@@ -139,22 +137,17 @@ clean:  ## removes .venv, the compiled modules and the caches
 
 # ---- The steps of the set-up
 
-# What `make test` is about to install, and how long each step takes.
+# What `make test` is about to do, and how long each step takes.
 announce:
 	@echo "make test, with the times on two cores:"
-	@missing=$$(./.ci/system-packages --missing \
-	    $(sort $(SYSTEM_PACKAGES) $(KERBEROS_PACKAGES) $(LDAP_PACKAGES))); \
-	    [ -z "$$missing" ] || echo "- installs Debian packages with apt-get, as root: $$missing"
-	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) && [ -e $(VENV)/.ldap ] || \
+	@! $(call outdated,$(VENV)/.dev,pyproject.toml constraints.txt) || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
 	@[ "$$ZKD_COMPILE" = 0 ] || [ -z "$(COMPILE_ONCE)" ] || ! $(UNCOMPILED) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
-	@[ -e $(DOWNLOADED) ] || \
-	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
-	@echo "- runs the tests: up to 20 minutes (make quick: 3 minutes)"
+	@echo "- runs the tests: about 10 minutes (make quick: 3 minutes)"
 
 system:
-	@./.ci/system-packages $(SYSTEM_PACKAGES)
+	./.ci/system-packages $(SYSTEM_PACKAGES)
 
 # The jars of the tests and their Java and Go programs, in ~/.cache/zkd.
 downloads: $(VENV)/.dev system
@@ -181,7 +174,6 @@ $(VENV)/bin/python:
 # The first `make run` does not wait for the bytecode of modules that it never imports.
 $(VENV)/.run: pyproject.toml constraints.txt | $(VENV)/bin/python
 	@echo "installing what zkd needs into $(VENV): less than a minute"
-	@$(BIN)/python -m pip uninstall --quiet --yes zkd 2>/dev/null  # zkd-server's name before 0.2
 	$(PIP) --no-compile -e '.[compile]'
 	@touch $@
 

@@ -11,6 +11,8 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
+from collections import Counter
 from collections.abc import Generator, Iterator
 from concurrent.futures import Executor
 from pathlib import Path
@@ -18,8 +20,9 @@ from typing import IO
 
 import pytest
 from pytest_timeout import Settings
+from xdist.workermanage import WorkerController
 
-from tests import tiers
+from tests import needs, tiers
 from tests.harness import forking, refusals
 from tests.harness.sources import sources_process
 from tests.suites import SUITES, unknown
@@ -34,12 +37,14 @@ FORKING = ("compatibility", "faults/chaos", "integration", "performance/election
 """The directories whose servers are forked (harness/forking.py)."""
 ROOM: pytest.StashKey[IO[str] | None] = pytest.StashKey()
 """The locked file of a worker whose next test runs alone, too."""
+LEFT_OUT: pytest.StashKey[list[list[str]]] = pytest.StashKey()
+"""The needs of each test that `make test` leaves to `make test-rest`."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    choices = [tiers.QUICK, tiers.TEST, *SUITES, tiers.ALL]
-    text = "the tests of `make quick`, of `make test` (the default), of a suite, or all"
-    parser.addoption("--tier", choices=choices, default=tiers.TEST, help=text)
+    choices = [tiers.QUICK, tiers.TEST, tiers.REST, tiers.CI, *SUITES, tiers.ALL]
+    text = "the tests of `make quick`, `make test`, `make test-rest`, both (ci), a suite, or all"
+    parser.addoption("--tier", choices=choices, default=tiers.CI, help=text)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -50,6 +55,10 @@ def pytest_configure(config: pytest.Config) -> None:
     if subprocess.run([sys.executable, ROOT / "hatch_build.py", "--prune"]).returncode == PRUNED:
         config.pluginmanager.getplugin("capturemanager").stop_global_capturing()
         os.execv(sys.executable, sys.orig_argv)  # this process has imported the outdated modules
+    if config.option.tier == tiers.TEST:
+        hidden = tempfile.TemporaryDirectory(prefix="zkd-test-needs-")
+        config.add_cleanup(hidden.cleanup)
+        needs.hide_programs(Path(hidden.name))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -73,7 +82,13 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None
 
 
+def _needs_of(item: pytest.Item) -> list[str]:
+    return sorted({name for marker in item.iter_markers("needs") for name in marker.args})
+
+
 def _tier_of(item: pytest.Item) -> str:
+    if strange := set(_needs_of(item)) - needs.NEEDS.keys():
+        raise pytest.UsageError(f"the marker of {item.nodeid}: tests/needs.py lacks {strange}")
     marker = item.get_closest_marker("suite")
     if marker and (name := ", ".join(marker.args)) not in SUITES:
         raise pytest.UsageError(f"the marker of {item.nodeid}: {unknown(name)}")
@@ -84,15 +99,39 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Tests that run alone come first, where they need not wait for other tests. The
     unit tests are last by their name, and are so short that all workers end together."""
     is_chosen = {}
+    left_out = config.stash[LEFT_OUT] = []
     for item in items:
         is_chosen[item] = tiers.includes(config.option.tier, tier := _tier_of(item))
         if tier in SUITES:
             item.add_marker(pytest.mark.timeout(60 * SUITES[tier].limit_minutes))
+        elif (config.option.tier, tier) == (tiers.TEST, tiers.REST):
+            left_out.append(_needs_of(item))
     config.hook.pytest_deselected(items=[item for item in items if not is_chosen[item]])
     items[:] = filter(is_chosen.get, items)
     if hasattr(config, "workerinput"):
+        config.workeroutput["left_out"] = left_out
         first = {item.path for item in items if item.get_closest_marker("alone")}
         items.sort(key=lambda item: (item.path not in first, not item.get_closest_marker("alone")))
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: WorkerController) -> None:
+    """Each worker has collected all tests, and the process that reports has collected none."""
+    if left_out := getattr(node, "workeroutput", {}).get("left_out"):
+        node.config.stash[LEFT_OUT] = left_out
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)  # after the list of failures
+def pytest_terminal_summary(
+    terminalreporter: pytest.TerminalReporter, config: pytest.Config
+) -> Generator[None, object, object]:
+    result = yield
+    if left_out := config.stash.get(LEFT_OUT, []):
+        counts = Counter(name for names in left_out for name in names)
+        listed = ", ".join(f"{name} ({count})" for name, count in counts.most_common())
+        terminalreporter.write_line(f"Left out: {len(left_out)} tests that need {listed}.")
+        terminalreporter.write_line("`sudo make test-rest` installs that with apt, and runs them.")
+    return result
 
 
 @pytest.hookimpl(wrapper=True)
@@ -135,6 +174,9 @@ def pytest_runtest_protocol(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    for name in _needs_of(item):
+        if reason := needs.missing(name):
+            pytest.skip(f"needs {name}: {reason}")
     unforked = item.get_closest_marker("unforked")
     forking.allow(not unforked and any(item.path.is_relative_to(TESTS / one) for one in FORKING))
 

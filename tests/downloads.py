@@ -1,4 +1,4 @@
-"""Downloads the jars that `make test` needs, and builds its Java and Go programs: `make setup`.
+"""Downloads the jars that `make test-rest` needs, and builds its Java and Go programs.
 
 A test that does not find them does the same by itself, while other tests wait for the processor.
 """

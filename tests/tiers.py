@@ -1,4 +1,4 @@
-"""Which tier runs a test: `make quick`, `make test`, or a suite of `make release`.
+"""Which tier runs a test: `make quick`, `make test`, `make test-rest`, or a suite.
 
 The kind of a test decides, which its place and its markers state (docs/development/tests.md).
 """
@@ -12,15 +12,17 @@ from pathlib import Path
 
 from tests.suites import SUITES
 
-QUICK, TEST, ALL = "quick", "test", "all"
+QUICK, TEST, REST, CI, ALL = "quick", "test", "rest", "ci", "all"
+INCLUDED = {TEST: (QUICK,), CI: (QUICK, TEST, REST)}
+"""The other tiers that a value of `--tier` runs."""
 QUICK_FILES = (
     "tests/unit/*",
     "tests/compatibility/contract/*",
     "tests/project/test_*",
     "tests/integration/requests/test_smoke.py",
 )
-NOT_QUICK = frozenset({"system", "apache", "skipif"})
-"""The markers of tests that need more than Python."""
+NOT_QUICK = frozenset({"system", "skipif"})
+"""The markers of tests that do more than call Python."""
 
 PROMISES = tomllib.loads(Path(__file__).with_name("promises.toml").read_text())
 """For each source of promises, the tests that guard each promise."""
@@ -32,14 +34,17 @@ def is_quick_file(file: str) -> bool:
 
 
 def tier_of(test: str, markers: Collection[str], marked_suite: str | None) -> str:
-    """Return `QUICK`, `TEST`, or the name of a suite. `test` is pytest's node ID."""
+    """Return `QUICK`, `TEST`, `REST`, or the name of a suite. `test` is pytest's node ID."""
     file = test.partition("::")[0]
     owners = (name for name, suite in SUITES.items() if file.startswith(tuple(suite.paths)))
-    if suite := marked_suite or next(owners, None):
-        return TEST if test in GUARDS else suite
-    return QUICK if is_quick_file(file) and NOT_QUICK.isdisjoint(markers) else TEST
+    suite = marked_suite or next(owners, None)
+    if suite and test not in GUARDS:
+        return suite
+    if "needs" in markers:
+        return REST
+    return QUICK if not suite and is_quick_file(file) and NOT_QUICK.isdisjoint(markers) else TEST
 
 
 def includes(chosen: str, tier: str) -> bool:
     """Return whether the option `--tier=chosen` runs the tests of `tier`."""
-    return chosen in (ALL, tier) or (chosen, tier) == (TEST, QUICK)
+    return chosen in (ALL, tier) or tier in INCLUDED.get(chosen, ())

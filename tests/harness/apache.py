@@ -1,7 +1,7 @@
 """Apache ZooKeeper as a `Server`: `Apache` is 3.8.0 from Debian's package, `Reference` is 3.9.6.
 
 The fixture `apache_zookeeper` is one server for the whole run, so a test keeps to paths of its own.
-Import the fixture by name. `missing()` says why a machine has no such server.
+Import the fixture by name. Such a test is marked `needs("apache")`.
 """
 
 from __future__ import annotations
@@ -202,9 +202,6 @@ def shell(server: testing.Server, *command: str, stdin: str | None = None) -> tu
 @pytest.fixture(scope="session")
 def apache_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Apache]:
     """One Apache ZooKeeper server for the whole run; see `start` for one of your own."""
-    reason = missing()
-    if reason is not None:
-        pytest.skip(reason)
     with start(tmp_path_factory.mktemp("apache-zookeeper")) as server:
         yield server
 

@@ -302,14 +302,8 @@ def _keep(directory: Path) -> None:
 @contextmanager
 def mounted(folder: Path, mib: int) -> Iterator[None]:
     """An empty tmpfs of that size stands in the place of a folder. It needs root."""
-    import pytest  # not in the keeper process
-
-    if os.geteuid() != 0:
-        pytest.skip("only root may mount")
     mount = ["mount", "-t", "tmpfs", "-o", f"size={mib}m", "zkd-test", str(folder)]
-    done = subprocess.run(mount, check=False, capture_output=True, text=True)
-    if done.returncode != 0:
-        pytest.skip(f"a tmpfs cannot be mounted here ({done.stderr.strip()})")
+    subprocess.run(mount, check=True)
     try:
         yield
     finally:

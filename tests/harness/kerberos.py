@@ -10,7 +10,6 @@ Nothing of /etc is read or written: programs find the realm by `environ`.
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import subprocess
 import time
@@ -19,8 +18,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
-
-import pytest
 
 from zkd.testing.ports import HOST, stable_ports
 
@@ -60,10 +57,7 @@ _KDC = """\
 
 
 def missing() -> str | None:
-    """Why there can be no realm here, or None."""
-    for program in ("krb5kdc", "kdb5_util", "kadmin.local"):
-        if shutil.which(program, path=PATH) is None:
-            return f"Debian's krb5-kdc and krb5-admin-server are not installed: no {program}"
+    """Why zkd and kazoo cannot use Kerberos here, or None."""
     for module in ("gssapi", "kerberos"):  # zkd's, and kazoo's
         if find_spec(module) is None:
             return f"the Python package {module} is not installed"
@@ -125,9 +119,6 @@ def _listened_on(port: int) -> bool:
 @contextmanager
 def realm(folder: Path, name: str = REALM) -> Iterator[Realm]:
     """Run a KDC on `folder` until the context ends."""
-    reason = missing()
-    if reason is not None:
-        pytest.skip(reason)
     (port,) = stable_ports(1)
     for file, text in (("krb5.conf", _CLIENT), ("kdc.conf", _KDC)):
         (folder / file).write_text(text.format(realm=name, port=port, folder=folder))

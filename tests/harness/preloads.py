@@ -4,7 +4,6 @@ calls, wall clocks that a test can set, and a Python without its optional names.
 from __future__ import annotations
 
 import re
-import shutil
 import struct
 import subprocess
 from collections.abc import Iterable
@@ -51,11 +50,6 @@ def first_blocking_call(stderr: str) -> str:
 
 DAY_S = 86_400
 _OFFSET = struct.Struct("=q")
-
-
-def missing() -> str | None:
-    """Why there can be no such clocks here, or None."""
-    return None if shutil.which("gcc") else "no gcc on this machine"
 
 
 class Clocks(Loopback):

@@ -122,7 +122,8 @@ FIRST_RELEASE = "4caec1a"
 """The first version of storage format 1: docs/development/storage-formats.md."""
 
 
-def lacks_history() -> bool:
-    """Whether the repository's history lacks the first release."""
+def missing() -> str | None:
+    """Why the sources of earlier releases cannot be unpacked here, or None."""
     command = ["git", "-C", str(ROOT), "cat-file", "-e", f"{FIRST_RELEASE}^{{commit}}"]
-    return subprocess.run(command, capture_output=True, check=False).returncode != 0
+    done = subprocess.run(command, capture_output=True, check=False)
+    return "the repository lacks the earlier releases" if done.returncode else None

@@ -19,14 +19,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.harness import disks, preloads
+from tests.harness import disks
 
 
 def missing() -> str | None:
     """Why there can be no slow disk here, or None."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
         return "no access to /dev/fuse"
-    return preloads.missing() or disks.missing()
+    return disks.missing()
 
 
 @contextmanager

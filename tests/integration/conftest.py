@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.harness import apache
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from zkd import cli
 
 RunZkd = Callable[..., tuple[int, str]]
@@ -31,15 +30,8 @@ def run_zkd(capsys: pytest.CaptureFixture[str]) -> RunZkd:
 @pytest.fixture
 def network() -> Iterator[Network]:
     """Three members, each in a network namespace of its own."""
-    if reason := missing():
-        pytest.skip(reason)
     with Network(3) as network:
         yield network
-
-
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    if item.get_closest_marker("apache") and (reason := apache.missing()):
-        pytest.skip(reason)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,4 +1,4 @@
-"""Each promise has a test in `make test` (tests/promises.toml)."""
+"""Each promise has a test that `.ci/run` runs (tests/promises.toml)."""
 
 import re
 import shlex
@@ -31,14 +31,18 @@ def test_each_promise_has_a_test():
 
 
 @pytest.mark.system
-def test_make_test_collects_the_listed_tests():
-    """The options are the Makefile's own. Only the files of these tests are imported."""
-    (line,) = re.findall(r"(?m)^test:.*\n(?:\t.*\n)*?\t.* -m pytest (.*)", read("Makefile"))
-    options = shlex.split(re.sub(r"(-n )?\$\(\w+\)", "", line))
+def test_ci_collects_the_listed_tests():
+    """The targets are those that `.ci/run` calls, with the Makefile's own options. Only the files
+    of the listed tests are imported."""
     files = sorted({test.partition("::")[0] for test in GUARDS})
-    command = [sys.executable, "-m", "pytest", *options, "--collect-only", "-q", *files]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    assert sorted(GUARDS - set(done.stdout.splitlines())) == [], done.stderr
+    collected = set()
+    for target in re.findall(r"(?m)^make (test\S*)", read(".ci/run")):
+        recipe = rf"(?m)^{target}:.*\n(?:\t.*\n)*?\t.* -m pytest (.*)"
+        (line,) = re.findall(recipe, read("Makefile"))
+        options = shlex.split(re.sub(r"(-n )?\$\(\w+\)", "", line))
+        command = [sys.executable, "-m", "pytest", *options, "--collect-only", "-q", *files]
+        collected.update(subprocess.check_output(command, cwd=ROOT, text=True).splitlines())
+    assert sorted(GUARDS - collected) == []
 
 
 def read(name):

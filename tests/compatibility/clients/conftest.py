@@ -30,8 +30,6 @@ SETTINGS = {
 @pytest.fixture(scope="module", params=KINDS)
 def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     """One server for a module's tests, which keep to paths of their own."""
-    if reason := servers.missing(request.param):
-        pytest.skip(reason)
     with servers.running(request.param, SETTINGS) as running:
         yield running
 

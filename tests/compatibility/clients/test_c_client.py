@@ -7,7 +7,6 @@ an npm package carries.
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -18,8 +17,6 @@ from tests.harness.secured import tls_server
 from tests.harness.servers import Server
 
 SOURCE = Path(__file__).with_name("c") / "client.c"
-HEADER = Path("/usr/include/zookeeper/zookeeper.h")
-OPENSSL = Path("/usr/include/openssl/ssl.h")
 
 PACKAGE = "zookeeper@7.3.0"
 INTEGRITY = (
@@ -58,16 +55,12 @@ def compiled(target: Path, *options: str) -> Path:
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if shutil.which("gcc") is None or not HEADER.exists():
-        pytest.skip("gcc or libzookeeper-mt-dev is missing")
     strict = ["-Wall", "-Wextra", "-Werror"]
     return compiled(tmp_path_factory.mktemp("c") / "client", *strict, "-lzookeeper_mt")
 
 
 @pytest.fixture(scope="module")
 def with_tls(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if not all(map(shutil.which, ("gcc", "npm"))) or not OPENSSL.exists():
-        pytest.skip("gcc, npm or libssl-dev is missing")
     folder = tmp_path_factory.mktemp("c-tls")
     [package] = json.loads(output(folder, "npm", "pack", "--json", "--loglevel=error", PACKAGE))
     assert package["integrity"] == INTEGRITY
@@ -87,10 +80,12 @@ def with_tls(tmp_path_factory: pytest.TempPathFactory) -> Path:
     )
 
 
+@pytest.mark.needs("c-client")
 def test_c_client(server: Server, program: Path, path: str) -> None:
     drive(server, program, server.hosts, path)
 
 
+@pytest.mark.needs("node", "openssl-headers")
 @pytest.mark.suite("compatibility")
 def test_c_client_with_tls(with_tls: Path, tmp_path: Path) -> None:
     """Not known by its certificate: the program tries what one without a login may not do."""

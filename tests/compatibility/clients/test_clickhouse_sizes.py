@@ -21,7 +21,7 @@ from tests.harness.waiting import until
 from tests.harness.words import metric
 from tests.integration.clickhouse import keeper
 
-pytestmark = pytest.mark.suite("scale")
+pytestmark = [pytest.mark.suite("scale"), pytest.mark.needs("namespaces")]
 SESSION_MS = 30_000
 ON = keeper.ON | {"tickTime": 2000, "minSessionTimeout": SESSION_MS}
 """With a short minimum, a busy machine's pause in a long multi would close all connections."""
@@ -30,8 +30,6 @@ MAP = "CREATE TABLE map (k UInt64, v String) ENGINE = KeeperMap('/map') PRIMARY 
 
 @pytest.fixture
 def stack():
-    if why := network.missing():
-        pytest.skip(why)
     install_embedded()
     with closing(network.Namespace()) as space, space.inside(), ExitStack() as stack:
         assert [name for _, name in socket.if_nameindex()] == ["lo"]

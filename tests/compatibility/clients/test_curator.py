@@ -9,9 +9,10 @@ import subprocess
 import pytest
 
 from tests.compatibility.clients import builds
-from tests.harness import apache
 from tests.harness.servers import Server
 from tests.integration.ensembles.changing import Changing, Growing
+
+pytestmark = pytest.mark.needs("java")
 
 NAMES = re.findall(r'parts\.put\("(\w+)"', (builds.HERE / "curator" / "Recipes.java").read_text())
 
@@ -35,12 +36,11 @@ def test_a_server_leaves_and_comes_back() -> None:
         assert "ok" in run("Reconfig", hosts, *map(ensemble.line, (1, 2, 3)))
 
 
+@pytest.mark.needs("apache")
 @pytest.mark.suite("compatibility")
 @pytest.mark.parametrize("kinds", ["ZAZ", "AZA", "AAA"])
 def test_a_server_of_a_mixed_ensemble_leaves_and_comes_back(kinds: str) -> None:
     """Server 3 is the leader, of either kind."""
-    if reason := apache.missing():
-        pytest.skip(reason)
 
     async def work() -> None:
         async with Growing(kinds) as members:

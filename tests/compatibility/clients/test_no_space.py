@@ -23,7 +23,7 @@ from tests.integration.storage.leaks import SMALL_MIB, fill_tree, resize
 from zkd import testing
 from zkd.base.jute.protocol import NO_SPACE
 
-pytestmark = pytest.mark.suite("compatibility")
+pytestmark = [pytest.mark.suite("compatibility"), pytest.mark.needs("root")]
 SOURCES = builds.HERE / "no_space"
 EXPECTED = f"{NO_SPACE}\n{NO_SPACE}\n0\n"
 

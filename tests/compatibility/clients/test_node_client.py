@@ -20,8 +20,6 @@ FOLDER = Path(__file__).with_name("node")
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """client.js in a folder with its packages."""
-    if shutil.which("npm") is None:
-        pytest.skip("npm is missing")
     folder = tmp_path_factory.mktemp("node")
     for name in ("package.json", "package-lock.json", "client.js"):
         shutil.copy(FOLDER / name, folder)
@@ -37,5 +35,6 @@ def test_the_lock_file_names_no_registry() -> None:
     assert "resolved" not in (FOLDER / "package-lock.json").read_text()
 
 
+@pytest.mark.needs("node")
 def test_node_client(server: Server, program: Path, path: str) -> None:
     drive(server, "node", program, server.hosts, path)

@@ -64,12 +64,10 @@ def shell(port: int, settings: Mapping[str, str]) -> list[str]:
 
 
 @pytest.mark.suite("compatibility")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("form", ["PEM", "JKS"])
 def test_zkcli(form: str, tmp_path: Path) -> None:
     """It prints what it prints at Apache ZooKeeper, which has the same certificates."""
-    if reason := debian.missing():
-        pytest.skip(reason)
     with tls_server(tmp_path) as server:
         client = stores(server.client_file, server.ca.trusted, form)
         got = shell(server.port, client)

@@ -9,7 +9,7 @@ import pytest
 from tests.compatibility.clients.transcripts import CLIENTS, transcripts
 from tests.harness.ensemble import APACHE, ZKD
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 
 
 @pytest.fixture(scope="module")

@@ -148,7 +148,10 @@ def no_daemon_remains(tmp_path: Path) -> Iterator[None]:
 
 
 @pytest.fixture(
-    params=["zkd", *[pytest.param("apache", marks=pytest.mark.apache)] * apache.IS_CONTROL_WANTED]
+    params=[
+        "zkd",
+        *[pytest.param("apache", marks=pytest.mark.needs("apache"))] * apache.IS_CONTROL_WANTED,
+    ]
 )
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
     return Site(tmp_path, request.param)
@@ -159,7 +162,7 @@ def own(tmp_path: Path) -> Site:
     return Site(tmp_path / "with spaces", "zkd")
 
 
-@pytest.mark.parametrize("kind", ["zkd", pytest.param("apache", marks=pytest.mark.apache)])
+@pytest.mark.parametrize("kind", ["zkd", pytest.param("apache", marks=pytest.mark.needs("apache"))])
 def test_a_server_starts_serves_and_stops(kind: str, tmp_path: Path) -> None:
     site = Site(tmp_path, kind)
     site.configure("4lw.commands.whitelist=ruok")  # without srvr
@@ -344,6 +347,7 @@ def test_a_secure_port_only_and_a_login_from_a_jaas_file(site: Site) -> None:
         assert "x509: " in subprocess.check_output([sys.executable, "-m", "zkd", *shell], text=True)
 
 
+@pytest.mark.needs("kerberos")
 @pytest.mark.suite("compatibility")
 def test_a_kerberos_login_from_a_jaas_file(own: Site, tmp_path: Path) -> None:
     (tmp_path / "realm").mkdir()
@@ -449,7 +453,7 @@ def test_stop_spares_a_process_that_has_got_the_pid(own: Site) -> None:
     assert stranger.returncode == 0
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
+@pytest.mark.needs("root")
 def test_a_pid_file_in_a_directory_of_root_and_a_link_of_another_user() -> None:
     with tempfile.TemporaryDirectory(prefix="zkd-") as name:
         folder, pid_file = Path(name), Path(name, "zk.pid")

@@ -161,11 +161,8 @@ def _identities_sorted(lines: list[str]) -> list[str]:
     return [*lines[:at], *sorted(lines[at:end]), *lines[end:]]
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_every_command_prints_the_same(tmp_path: Path) -> None:
-    for kind in ("apache", "zkd"):
-        if reason := servers.missing(kind):
-            pytest.skip(reason)
     expected, got = printed("apache", tmp_path), printed("zkd", tmp_path)
     assert got.lines == expected.lines
     assert got.events == expected.events
@@ -175,12 +172,10 @@ def test_every_command_prints_the_same(tmp_path: Path) -> None:
 
 
 @pytest.mark.suite("compatibility")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("kind", KINDS)
 def test_one_shot(kind: str) -> None:
     """A command on the command line: its output, and a status that a script can use."""
-    if reason := servers.missing(kind) or debian.missing():
-        pytest.skip(reason)
     with servers.running(kind) as server:
         assert one_shot(server, "create", "/one", "shot").returncode == 0
         found = one_shot(server, "get", "/one")

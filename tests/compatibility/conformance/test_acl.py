@@ -52,8 +52,6 @@ def sasl() -> Iterator[dict[str, str]]:
 @contextmanager
 def side_by_side(settings: Mapping[str, str]) -> Iterator[Lockstep]:
     """The reference and zkd; all clients are logged in. No difference may be left at the end."""
-    if reason := servers.missing(REFERENCE):
-        pytest.skip(reason)
     with (
         sasl() as logins_by_sasl,
         _side_by_side(SETTINGS | logins_by_sasl | dict(settings)) as lockstep,
@@ -76,7 +74,7 @@ def _side_by_side(told: Mapping[str, str]) -> Iterator[Lockstep]:
         assert not lockstep.outcome.found, report(lockstep.outcome)
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("skip_acl", [False, True], ids=["checked", "skipACL"])
 def test_who_may_do_what(skip_acl: bool) -> None:
     """The whole matrix, over 2,500 cases; without ACLs a part of it will do."""
@@ -114,7 +112,7 @@ def test_an_eager_follower_goes_by_the_same_tables() -> None:
                     assert code(reply) == case.expected(), f"{case}: {reply}"
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_only_who_may_read_a_node_hears_of_it() -> None:
     """Everybody may watch every path (addWatch); the event goes to those with READ alone."""
     matrix = watched_cases()
@@ -133,7 +131,7 @@ def test_only_who_may_read_a_node_hears_of_it() -> None:
     assert heard == may
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_another_digest() -> None:
     """getACL shows what the servers have made of the password: the same digest."""
     with side_by_side({"DigestAuthenticationProvider.digestAlg": "SHA3-256"}) as lockstep:
@@ -149,7 +147,7 @@ def test_another_digest() -> None:
         assert reply.body[0][1][2].startswith(b"ann:")
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_digest_switched_off() -> None:
     """Its packets fail and its ACLs are invalid, as for a scheme that nobody knows."""
     with side_by_side({"DigestAuthenticationProvider.enabled": "false"}) as lockstep:

@@ -37,14 +37,14 @@ def _run(kind: str, seed: int, requests: int) -> Outcome:
     return outcome
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_zkd_answers_as_apache_zookeeper() -> None:
     """2,500 requests: no difference that the table does not name."""
     assert _run("zkd", SEED, 2500).requests >= 2500
 
 
 @apache.control
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_apache_zookeeper_answers_as_itself() -> None:
     """The comparison finds nothing where there is nothing to find."""
     outcome = _run(REFERENCE, 3, 1000)

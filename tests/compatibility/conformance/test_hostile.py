@@ -62,8 +62,6 @@ LATER_BYTES: dict[str, bytes] = {
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    if reason := servers.missing(KIND):
-        pytest.skip(reason)
     with servers.running(KIND, SETTINGS) as running:
         yield running
 

@@ -17,7 +17,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.sasl import jaas
 from zkd.base.sasl.principals import Naming, parse_rules
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 
 Question = tuple[str, ...]
 Answers = dict[Question, list[str] | None]

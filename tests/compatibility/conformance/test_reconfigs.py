@@ -7,7 +7,7 @@ import pytest
 from tests.compatibility.conformance import reconfigs, servers
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_zkd_reconfigures_as_apache_zookeeper() -> None:
     """An ensemble of one server, 150 requests: each form is both committed and refused."""
     outcome = reconfigs.compare(servers.REFERENCE, seed=1, count=150, running=1)

@@ -14,8 +14,6 @@ from tests.harness.servers import folder_for
 @pytest.fixture
 def folder() -> Iterator[Path]:
     """A directory with a short name, in which disks can be made."""
-    if why := disks.missing():
-        pytest.skip(why)
     with folder_for("disk") as made:
         yield made
 

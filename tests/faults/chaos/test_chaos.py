@@ -39,11 +39,9 @@ def zkd(frontends: int = 2) -> Iterator[Server]:
 
 
 @apache.control
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
     """The harness itself, tried on a server that is known to be right."""
-    if reason := apache.missing():
-        pytest.skip(reason)
     with closing(Apache()) as server:
         # A connection that comes while it starts may hang until the client gives it up.
         outcome = scenario(server, [KillAll()] * 2, bounds=Bounds(reconnect_s=12, answer_s=20))

@@ -29,6 +29,7 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
+@pytest.mark.needs("disks")
 def test_a_power_loss_keeps_only_what_was_synced(disk: Disk) -> None:
     top = disk.directory
     append(top / "data not synced", b"lost", sync=False)
@@ -43,6 +44,7 @@ def test_a_power_loss_keeps_only_what_was_synced(disk: Disk) -> None:
         assert contents(top) == {"log": b"synced", "renamed": b""}
 
 
+@pytest.mark.needs("disks")
 def test_the_disk_begins_with_the_files_of_the_directory(folder: Path) -> None:
     (folder / "data").mkdir()
     (folder / "data" / "myid").write_bytes(b"1")
@@ -52,6 +54,7 @@ def test_the_disk_begins_with_the_files_of_the_directory(folder: Path) -> None:
         assert contents(other.directory) == {"myid": b"1"}
 
 
+@pytest.mark.needs("disks")
 def test_a_full_disk_refuses_until_it_is_healed(disk: Disk) -> None:
     disk.fill()
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
@@ -61,6 +64,7 @@ def test_a_full_disk_refuses_until_it_is_healed(disk: Disk) -> None:
     append(disk.directory / "file", bytes(1 << 20))
 
 
+@pytest.mark.needs("disks")
 def test_a_failed_disk_gives_errors_for_open_files(disk: Disk) -> None:
     append(disk.directory / "file", b"synced")
     with (disk.directory / "file").open("ab", buffering=0) as file:
@@ -77,6 +81,7 @@ def test_a_failed_disk_gives_errors_for_open_files(disk: Disk) -> None:
     assert contents(disk.directory) == {"file": b"synced, more"}
 
 
+@pytest.mark.needs("disks")
 def test_a_slow_disk_stalls_writes(disk: Disk) -> None:
     def stalls() -> bool:
         began = time.monotonic()
@@ -87,6 +92,7 @@ def test_a_slow_disk_stalls_writes(disk: Disk) -> None:
     until(stalls)
 
 
+@pytest.mark.needs("disks")
 def test_a_fault_reaches_no_other_file_system(disk: Disk, folder: Path) -> None:
     with Disk(folder / "other", mib=16) as other:
         own, other.directory = other.directory, disk.directory
@@ -97,6 +103,7 @@ def test_a_fault_reaches_no_other_file_system(disk: Disk, folder: Path) -> None:
     append(disk.directory / "file", bytes(4096))
 
 
+@pytest.mark.needs("disks")
 def test_nothing_is_left_of_a_stalled_disk_after_a_kill(folder: Path) -> None:
     program = (
         "import pathlib, sys; from tests.harness.disks import Disk\n"
@@ -115,6 +122,7 @@ def test_nothing_is_left_of_a_stalled_disk_after_a_kill(folder: Path) -> None:
     until(lambda: (loop / "diskseq").read_text() != attachment)
 
 
+@pytest.mark.needs("disks")
 def test_steps_show_a_rename_of_data_that_was_not_synced(disk: Disk) -> None:
     script = "echo new > $0/draft; mv $0/draft $0/file; sync $0/file"
     with FileSteps(disk, seed=1, per_kind=1) as steps:
@@ -123,9 +131,8 @@ def test_steps_show_a_rename_of_data_that_was_not_synced(disk: Disk) -> None:
     assert (found["fsync file"], found[END]) == ({"file": b""}, {"file": b"new\n"})
 
 
+@pytest.mark.needs("fuse")
 def test_a_slow_disk_delays_the_reads_that_miss_the_page_cache() -> None:
-    if reason := slow_disk.missing():
-        pytest.skip(reason)
     data = os.urandom(100_000)
     with slow_disk.slow_disk(mib=16, delay_ms=20) as directory:
         append(file := directory / "file", data)

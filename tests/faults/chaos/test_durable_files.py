@@ -21,6 +21,8 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
 
+pytestmark = pytest.mark.needs("disks")
+
 
 def files(disk: Disk) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in disk.directory.rglob("*") if path.is_file()}

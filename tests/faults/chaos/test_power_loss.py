@@ -46,7 +46,7 @@ from zkd import cli
 from zkd.storage.files import find_log, value_files
 from zkd.storage.txnlog.log import LogReader
 
-pytestmark = pytest.mark.suite("faults")
+pytestmark = [pytest.mark.suite("faults"), pytest.mark.needs("disks")]
 
 VALUES = {"log.values.threshold": "90"}
 """The longer transactions go to value files."""

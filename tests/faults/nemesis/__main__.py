@@ -20,7 +20,7 @@ from tests.faults.nemesis.kinds import KINDS, ON_DISKS
 from tests.faults.nemesis.plan import Plan, plan
 from tests.faults.nemesis.run import HEALS_WITHIN_S, Options, run
 from tests.faults.nemesis.substitutions import changed_sources
-from tests.harness import disks, network, preloads
+from tests.harness import disks, network
 from tests.runner import CannotRun, CommandLine, positive, run_program
 
 RESULTS = "results.jsonl"
@@ -60,7 +60,7 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
         results.publish(summary)
         print(summary, end="")
         return True
-    command.require(network.missing() or preloads.missing())
+    command.require(network.missing())
     command.require(disks.missing() if given.small else None)
     if not set(given.without) >= ON_DISKS and (reason := disks.missing()):
         command.error(f"{reason}; use --without {' --without '.join(sorted(ON_DISKS))}")

@@ -10,7 +10,8 @@ import pytest
 from tests.faults.nemesis.plan import MODES_FROM, Episode, Fault, Plan
 from tests.faults.nemesis.run import Options, run
 from tests.faults.nemesis.topology import Topology
-from tests.harness import disks, network, preloads
+
+pytestmark = pytest.mark.needs("disks", "namespaces")
 
 HEALS_WITHIN_S = 120.0
 """More than a busy machine needs. These tests judge safety, not speed."""
@@ -20,8 +21,6 @@ LEADER, FOLLOWER, ALL = 0, 1, (0, 1, 2)
 
 def play(out: Path, *faults: Fault) -> None:
     """Strike three members with these faults in turn, and apply all checks."""
-    if reason := network.missing() or disks.missing() or preloads.missing():
-        pytest.skip(reason)
     out = Path(os.environ.get("ZKD_KEEP", out))
     options = Options(out, heals_within_s=HEALS_WITHIN_S, pace_s=PACE_S, say=print)
     episodes = tuple(Episode(number, (fault,)) for number, fault in enumerate(faults, 1))

@@ -99,7 +99,7 @@ def test_in_an_ensemble_it_answers_as_apache_zookeeper(recorded: Recorded) -> No
 
 
 @pytest.mark.suite("compatibility")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_the_commands_of_debians_apache_zookeeper_are_all_here(
     alone: tuple[Server, int], tmp_path: Path
 ) -> None:

@@ -79,6 +79,7 @@ def pair(apache_zookeeper: Apache, zkd: Server) -> Iterator[Pair]:
         client.close()
 
 
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize(
     "word", ["srvr", "conf", "dirs", "wchs", "wchc", "wchp", "isro", "ruok", "gtmk"]
 )
@@ -87,6 +88,7 @@ def test_the_answer_has_apaches_form(word: str, pair: Pair) -> None:
     assert ours == theirs
 
 
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("word", ["stat", "cons"])
 def test_connections_have_apaches_form(word: str, pair: Pair) -> None:
     """The line of the asking connection is among them; the order is not defined."""
@@ -94,6 +96,7 @@ def test_connections_have_apaches_form(word: str, pair: Pair) -> None:
     assert sorted(ours.splitlines()) == sorted(theirs.splitlines())
 
 
+@pytest.mark.needs("apache")
 def test_dump_has_apaches_form(pair: Pair) -> None:
     """One session, one ephemeral, two connections: the buckets of the two may be one or two."""
     ours, theirs = (_without_buckets(text) for text in pair.forms("dump"))
@@ -105,6 +108,7 @@ def _without_buckets(text: str) -> list[str]:
     return [line for line in counted.splitlines() if not line.startswith("N expire at")]
 
 
+@pytest.mark.needs("apache")
 def test_mntr_has_all_names_of_apache(pair: Pair) -> None:
     ours, theirs = (
         {line.partition("\t")[0] for line in words.complete(port, "mntr").splitlines()}
@@ -116,6 +120,7 @@ def test_mntr_has_all_names_of_apache(pair: Pair) -> None:
     assert missing == set()
 
 
+@pytest.mark.needs("apache")
 def test_envi_has_all_names_of_apache(pair: Pair) -> None:
     ours, theirs = (
         {line.partition("=")[0] for line in words.complete(port, "envi").splitlines()}
@@ -124,6 +129,7 @@ def test_envi_has_all_names_of_apache(pair: Pair) -> None:
     assert theirs <= ours
 
 
+@pytest.mark.needs("apache")
 def test_stmk_takes_its_mask_from_the_bytes_behind_it(pair: Pair) -> None:
     for port in (pair.zkd, pair.apache):
         with socket.create_connection(("127.0.0.1", port), 5.0) as connection:
@@ -135,6 +141,7 @@ def test_stmk_takes_its_mask_from_the_bytes_behind_it(pair: Pair) -> None:
             assert connection.recv(100) == b"306"
 
 
+@pytest.mark.needs("apache")
 def test_sizes_are_those_of_the_folders(pair: Pair) -> None:
     def agree() -> bool:
         """A file may grow between the two answers."""
@@ -168,6 +175,7 @@ STEPS: list[tuple[int, bytes]] = [
 ]
 
 
+@pytest.mark.needs("apache")
 def test_cons_shows_the_last_reply_of_a_client(pair: Pair) -> None:
     """What it was for, its xid, and a zxid: after reads as after writes."""
     shown: list[list[tuple[str, ...]]] = []
@@ -214,6 +222,7 @@ def test_a_client_that_waits_for_its_reads_has_latency() -> None:
         client.close()
 
 
+@pytest.mark.needs("apache")
 def test_words_are_packets(pair: Pair) -> None:
     """...of which a long answer takes several; crst leaves the server's numbers alone."""
 
@@ -233,6 +242,7 @@ def test_words_are_packets(pair: Pair) -> None:
     assert ours[3] > 7
 
 
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("word", ["crst", "srst"])
 def test_resets_have_apaches_form_and_effect(word: str, pair: Pair) -> None:
     """crst forgets each connection's last xid, srst the server's counters."""
@@ -267,6 +277,7 @@ def test_words_that_are_not_allowed_are_refused(zkd: Server) -> None:
         assert words.complete(server.port, "srvr").startswith("Zookeeper version: ")
 
 
+@pytest.mark.needs("apache")
 def test_who_has_closed_his_own_side_is_answered(pair: Pair) -> None:
     """As Java's clients and scripts ask: the word, the end of what is sent, then the answer."""
     for word in ("ruok", "isro", "srvr", "mntr"):

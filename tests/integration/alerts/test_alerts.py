@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import graphlib
 import re
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -280,7 +279,7 @@ def test_inhibitions_name_alerts_and_form_no_circle() -> None:
 
 
 @pytest.mark.suite("operation")
-@pytest.mark.skipif(not shutil.which("amtool"), reason="the suite alerts installs amtool")
+@pytest.mark.needs("alertmanager")
 def test_alertmanager_routes_by_severity() -> None:
     file = CONF / "alertmanager.yml"
     succeeds("amtool", "check-config", file)

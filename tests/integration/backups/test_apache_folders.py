@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from tests.compatibility.conformance.servers import KINDS, missing
+from tests.compatibility.conformance.servers import KINDS
 from tests.harness import wire
 from tests.harness.errors import assert_fails
 from tests.harness.servers import Server, free_port
@@ -25,7 +25,7 @@ from tests.harness.trees import READER_ID, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 SETTINGS = {
     "extendedTypesEnabled": "true",
     "maxSessionTimeout": "600000",
@@ -127,8 +127,6 @@ def report(run_zkd: RunZkd, *arguments: object) -> Any:
 def test_there_and_back(
     kind: str, packing: str, writes: int, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
-    if reason := missing(kind):
-        pytest.skip(reason)
     data, log = tmp_path / "old" / "data", tmp_path / "old" / "log-dir"
     small = {"snapCount": str(writes // 15), "preAllocSize": "64", "dataLogDir": str(log)}
     small |= {"snapshot.compression.method": packing} if packing else {}
@@ -175,8 +173,6 @@ def test_there_and_back(
 @pytest.mark.parametrize("kind", ["apache", "apache39"])
 def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) -> None:
     """Three members with two epochs behind them, each moved by its own files."""
-    if reason := missing(kind):
-        pytest.skip(reason)
     lines = {f"server.{n}": f"127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2, 3)}
     settings = SETTINGS | lines | {"initLimit": "40", "syncLimit": "20", "preAllocSize": "64"}
     old = [

@@ -41,7 +41,7 @@ def place(folder: Path, name: str) -> Path:
 
 
 @pytest.mark.suite("compatibility")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("method", ["", "gz", "snappy"])
 def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(tmp_path: Path, method: str) -> None:
     with server(TYPES) as one:
@@ -56,7 +56,7 @@ def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(tmp_path: Path, method: 
         assert differences(mine, read_tree((other.host, other.port))) == []
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(tmp_path: Path) -> None:
     with apache.start(tmp_path) as other:
         furnish((other.host, other.port), "/furnished")
@@ -76,7 +76,7 @@ def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(tmp_path: Path) -> None:
 
 
 @pytest.mark.suite("compatibility")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(tmp_path: Path) -> None:
     """It writes none when it stops: of a server's first run there is only snapshot.0."""
     with apache.start(tmp_path) as other:

@@ -250,6 +250,7 @@ def test_transactions_that_the_server_no_longer_has_leave_a_gap_and_a_snapshot(
     assert backups.json("verify")["good"]
 
 
+@pytest.mark.needs("root")
 def test_a_full_destination_keeps_its_backup_and_is_purged(
     backups: Backups, metrics: Metrics
 ) -> None:
@@ -293,7 +294,7 @@ def test_the_backups_of_another_ensemble_are_left_alone(
     assert before.items() <= backups.files().items()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.needs("root")
 def test_what_root_writes_belongs_to_the_servers_user(
     run_zkd: RunZkd, zookeeper: Server, tmp_path: Path
 ) -> None:
@@ -361,6 +362,7 @@ def test_only_the_configured_destination_has_a_status(run_zkd: RunZkd, tmp_path:
         assert (run_zkd("backup", str(edited))[0], by_hand(own), errors()) == (2, 0, [True, None])
 
 
+@pytest.mark.needs("root")
 def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
     backups: Backups,
 ) -> None:

@@ -36,9 +36,8 @@ class Manual:
 
     def __init__(self, program: str, release: str, home: Path, patch: pytest.MonkeyPatch) -> None:
         directory = "/usr/bin" if release == "debian" else os.getenv("ZKD_CURRENT", "")
-        if not directory or not Path(directory, program).exists():
-            how = "run make system" if release == "debian" else "run make suite NAME=operation"
-            pytest.skip(f"{program} ({release}) is not installed: {how}")
+        if not directory:
+            pytest.skip(f"the current {program} is not installed: run make suite NAME=operation")
         for name in list(os.environ):
             if name.upper().startswith(("RESTIC_", "RCLONE_", "AWS_", "XDG_", "HTTP_PROXY")):
                 patch.delenv(name)
@@ -106,6 +105,7 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
     print(f"\n{manual.version}: {time.monotonic() - begun:.1f} s; {second['seconds']} s a backup")
 
 
+@pytest.mark.needs("rclone")
 @pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_rclone_keeps_a_backup_in_a_directory(
@@ -129,6 +129,7 @@ def _store(tmp_path: Path) -> Iterator[Minio]:
     shutil.rmtree(store.home)
 
 
+@pytest.mark.needs("rclone")
 @pytest.mark.suite("operation")
 @pytest.mark.usefixtures("store")
 @pytest.mark.parametrize("release", ["debian", "current"])
@@ -142,6 +143,7 @@ def test_rclone_keeps_a_backup_in_s3_with_a_key_for_one_bucket(
     whole_life(Manual("rclone", release, tmp_path, monkeypatch), zookeeper, run_zkd)
 
 
+@pytest.mark.needs("rclone")
 @pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_the_errors_of_s3_reach_the_operator(
@@ -174,6 +176,7 @@ def test_the_errors_of_s3_reach_the_operator(
     assert_refused("QuotaExceeded", "--new-snapshot")
 
 
+@pytest.mark.needs("rclone")
 @pytest.mark.suite("operation")
 @pytest.mark.alone
 def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
@@ -235,6 +238,7 @@ def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
     assert max(waits) <= 3
 
 
+@pytest.mark.needs("restic")
 @pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
 def test_restic_keeps_a_backup(

@@ -304,7 +304,7 @@ def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
 
 
 @pytest.mark.suite("ensembles")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 @pytest.mark.parametrize("leads", [ZKD, APACHE])
 def test_a_member_of_apache_zookeeper(leads: str) -> None:
     """It follows as in any other write; as leader it has to let a zkd lead."""

@@ -144,7 +144,7 @@ def test_a_log_that_lacks_its_end_is_continued_above_that_end(
 
 
 @pytest.mark.suite("ensembles")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_an_export_after_a_restore_fences_at_apache_zookeeper(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:

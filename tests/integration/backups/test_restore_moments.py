@@ -329,6 +329,7 @@ def test_missing_and_cut_files_are_named(
     assert run_zkd(*restore)[0] == 0
 
 
+@pytest.mark.needs("root")
 def test_no_space_for_the_temporary_tree(
     written: tuple[Server, Load], tmp_path: Path, run_zkd, monkeypatch: pytest.MonkeyPatch
 ) -> None:

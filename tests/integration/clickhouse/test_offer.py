@@ -12,11 +12,12 @@ from tests.integration.clickhouse import keeper
 from tests.integration.clickhouse.keeper import CREATE_IF_NOT_EXISTS, ON, REMOVE_RECURSIVE
 
 
+@pytest.mark.needs("git")
 @pytest.mark.parametrize(
     "other",
     [
         pytest.param("without the key", marks=pytest.mark.suite("ensembles")),
-        pytest.param("Apache ZooKeeper", marks=pytest.mark.apache),
+        pytest.param("Apache ZooKeeper", marks=pytest.mark.needs("apache")),
     ],
 )
 def test_one_voter_without_the_operations_ends_the_offer(other):
@@ -44,7 +45,7 @@ def test_one_voter_without_the_operations_ends_the_offer(other):
         until(lambda: all(map(keeper.is_offered, ports)))
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_an_observer_of_apache_zookeeper_applies_the_transactions():
     with Ensemble("ZZ", observers=1, started=False, **ON) as members:
         observer = members.put(3, APACHE)

@@ -24,7 +24,7 @@ from zkd.base.system.service_user import ServiceUser
 from zkd.config.tls.stores import StoreFile, read_identity
 from zkd.server.supervisor import dry_run
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
+pytestmark = pytest.mark.needs("root")
 
 CHECKS = [("tls", "check"), ("config", "check"), ("config", "check", "--security"),
           ("doctor", "files")]  # fmt: skip

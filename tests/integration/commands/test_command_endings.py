@@ -230,6 +230,7 @@ WRITING = (
 )
 
 
+@pytest.mark.needs("root")
 @pytest.mark.parametrize("fault", ["full", "read-only"])
 def test_a_bad_disk_is_status_2_and_is_named(
     fault: str, config: Path, tmp_path: Path, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch

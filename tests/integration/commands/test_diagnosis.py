@@ -318,6 +318,7 @@ def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
         until(lambda: "connection_lost" in [one["fields"].get("code") for one in events()[seen:]])
 
 
+@pytest.mark.needs("root")
 def test_the_timeline_has_a_full_disk_and_its_end(tmp_path: Path) -> None:
     with mounted(tmp_path, 24), testing.server(dataDir=tmp_path / "data") as server:
         client, filler = server.client(), fill(tmp_path)

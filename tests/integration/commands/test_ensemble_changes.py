@@ -28,7 +28,7 @@ def zkd(run_zkd: RunZkd) -> Callable[..., tuple[int, str]]:
 
 KINDS = [
     pytest.param(Server, id="Zkd"),
-    pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.suite("ensembles")]),
+    pytest.param(Apache, marks=[pytest.mark.needs("apache"), pytest.mark.suite("ensembles")]),
 ]
 
 

@@ -18,8 +18,8 @@ from zkd.ops.migration.record import read_record
 from zkd.zab.sessions.tracker import password_of
 
 pytestmark = [
-    pytest.mark.apache,
-    pytest.mark.skipif(apache.missing() is not None, reason=str(apache.missing())),
+    pytest.mark.needs("apache"),
+    pytest.mark.needs("apache"),
 ]
 
 

@@ -98,6 +98,7 @@ def lines_of(text: str) -> list[str]:
     return [line for line in kept if line not in greeting and not line.startswith(greeting[:4])]
 
 
+@pytest.mark.needs("apache")
 @pytest.mark.suite("compatibility")
 def test_output_is_zkclis(apache_zookeeper: Apache) -> None:
     """The same lines to both shells, on one server: the same output, but for times and zxids."""

@@ -38,6 +38,7 @@ def test_a_zkd_server_shows_its_processes(run_zkd: RunZkd) -> None:
     assert "frontend 1" in table
 
 
+@pytest.mark.needs("apache")
 def test_apaches_server_and_one_that_is_not_there(
     apache_zookeeper: Apache, capsys: pytest.CaptureFixture[str]
 ) -> None:

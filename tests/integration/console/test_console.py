@@ -11,7 +11,6 @@ import gzip
 import http.server
 import json
 import re
-import shutil
 import threading
 from collections.abc import Iterator
 from itertools import cycle, islice
@@ -30,7 +29,7 @@ from tests.integration.console import libraries
 from tests.integration.console.browser import Tab, check_clean, chromium
 from zkd import testing
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = pytest.mark.needs("chromium")
 
 MARKUP = "<img src=x onerror=window.ran=1>"
 SCRIPT = f"<script>window.ran=1</script>{MARKUP}[a](javascript:window.ran=1)"
@@ -106,8 +105,6 @@ def visitor(browser: Browser, port: int, alice: KazooClient) -> Iterator[Tab]:
 
 @pytest.fixture(scope="module")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if shutil.which("npm") is None:
-        pytest.skip("npm is missing")
     return libraries.install(tmp_path_factory.mktemp("node"))
 
 
@@ -438,6 +435,7 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
     ]
 
 
+@pytest.mark.needs("node")
 @pytest.mark.suite("console")
 @pytest.mark.parametrize("first", [0, 1])
 def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
@@ -552,6 +550,7 @@ def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
         check_clean(tab)
 
 
+@pytest.mark.needs("node")
 @pytest.mark.suite("console")
 def test_the_libraries_are_those_of_their_packages(modules: Path) -> None:
     files = [path for path in libraries.VENDOR.rglob("*") if path.is_file()]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -18,7 +17,7 @@ from tests.integration.console.old_values import forget_history
 from zkd import testing
 
 pytestmark = [
-    pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing"),
+    pytest.mark.needs("chromium"),
     pytest.mark.suite("console"),
 ]
 

@@ -6,7 +6,6 @@ import os
 import pty
 import re
 import select
-import shutil
 import subprocess
 import sys
 from contextlib import closing
@@ -23,7 +22,7 @@ from zkd import testing
 
 
 @pytest.mark.suite("console")
-@pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+@pytest.mark.needs("chromium")
 def test_the_link_opens_the_history_that_a_visitor_is_refused() -> None:
     port = free_port()
     with (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
 import subprocess
 import sys
 import time
@@ -25,7 +24,7 @@ from zkd import testing
 from zkd.config.properties import parse
 from zkd.server.admin.console.samples import FIELDS, MINUTE_MS, SampleFile, SampleStore
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = pytest.mark.needs("chromium")
 
 SECURE = Path(__file__).parents[3] / "conf" / "secure.cfg"
 TENANT = {"tenant.shop.paths": "/shop", "tenant.shop.znodes": 4, "tenant.shop.watches": 10}

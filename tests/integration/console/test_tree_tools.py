@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -19,7 +18,7 @@ from zkd.base.jute.protocol import Perm
 from zkd.ops.client.subtree import lines
 from zkd.server.admin.console.acl_routes import LOSSES
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = pytest.mark.needs("chromium")
 
 ALICE = make_digest_acl("alice", "secret", all=True)
 BOB = make_digest_acl("bob", "secret", read=True)

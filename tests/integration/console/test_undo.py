@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -17,7 +16,7 @@ from tests.harness.admin import MONITORED, Api, port_of
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = pytest.mark.needs("chromium")
 
 SETTINGS = {**MONITORED, "console.write": "true", "maxSessionTimeout": 120_000}
 STAFF = [make_digest_acl(user, "secret", all=True) for user in ("ops", "deploy")]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -25,7 +24,7 @@ from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import cli
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is missing")
+pytestmark = pytest.mark.needs("chromium")
 
 USERS = {1: "ann", 2: "bob", 3: "cem"}
 """The user who is connected to each member."""

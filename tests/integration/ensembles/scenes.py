@@ -33,7 +33,7 @@ _WAYS = {"Getting a diff": DIFF, "Truncating log": TRUNC, "Getting a snapshot": 
 def cases(*kinds: str) -> pytest.MarkDecorator:
     """Parametrize a test by `kinds`. Cases without zkd run only with BESIDE_APACHE=1."""
     parameters = [
-        pytest.param(case, marks=[pytest.mark.apache] * (APACHE in case.upper()), id=case)
+        pytest.param(case, marks=[pytest.mark.needs("apache")] * (APACHE in case.upper()), id=case)
         for case in kinds
         if ZKD in case.upper() or apache.IS_CONTROL_WANTED
     ]

@@ -25,7 +25,6 @@ from tests.harness.authors import (
 )
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
-from tests.harness.releases import lacks_history
 from tests.harness.waiting import until
 from zkd import cli
 from zkd.config import load
@@ -37,7 +36,7 @@ from zkd.server.admin.author_collector import distant
 from zkd.storage.txnlog.log import MAX_ZXID
 
 pytestmark = [
-    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+    pytest.mark.needs("git"),
 ]
 
 

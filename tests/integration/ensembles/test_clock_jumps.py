@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.preloads import DAY_S, Clocks, missing
+from tests.harness.preloads import DAY_S, Clocks
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
 
@@ -32,8 +32,6 @@ def mtime_ms(client: wire.Client, path: str) -> int:
 async def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
     tmp_path: Path, kinds: str
 ) -> None:
-    if reason := missing():
-        pytest.skip(reason)
     clocks = Clocks(tmp_path)
     settings = LONG | {"znode.container.checkIntervalMs": "500"}
     async with AsyncEnsemble(kinds, settings=settings, hosts=clocks) as members:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.network import Network
@@ -138,6 +140,7 @@ async def test_the_second_voter_joins_without_an_election() -> None:
         assert "server.begins_anew" not in members.log_from(2)
 
 
+@pytest.mark.needs("namespaces")
 async def test_members_on_three_hosts_with_their_own_lines_as_wildcards(network: Network) -> None:
     """All store the first leader's 0.0.0.0, and still find that server after a restart."""
     with network.inside():

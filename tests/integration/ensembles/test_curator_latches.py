@@ -17,10 +17,10 @@ import pytest
 
 from tests.harness import apache, wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from tests.integration.ensembles.curators import Curators, curators, install
 
-pytestmark = [pytest.mark.alone, pytest.mark.apache]
+pytestmark = [pytest.mark.alone, pytest.mark.needs("apache")]
 
 FOLLOWER, RIVALS, LEADER = 1, 2, 3
 DEFAULT_TICKS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5"}
@@ -164,10 +164,9 @@ def figures(server: str, found: list[Change]) -> str:
     return "\n".join(lines)
 
 
+@pytest.mark.needs("java", "namespaces")
 @pytest.mark.parametrize("name", SCENES)
 def test_a_latch_never_has_two_leaders(name: str, tmp_path: Path) -> None:
-    if reason := missing():
-        pytest.skip(reason)
     install()
     apache.JARS.directory()  # a namespace has no route to Maven Central
     of_zkd = play(SCENES[name], "ZZZ", tmp_path)

@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from tests.integration.ensembles.curators import Curators, curators, install
 
 pytestmark = pytest.mark.alone
@@ -102,6 +102,7 @@ def through_a_cut(clients: Curators, members: AsyncEnsemble, network: Network) -
     assert max(pauses.values()) < PAUSE_S_MAX, pauses
 
 
+@pytest.mark.needs("java", "namespaces")
 def test_curator_reads_through_a_cut_and_keeps_its_session(tmp_path: Path) -> None:
     async def whole(network: Network) -> None:
         async with AsyncEnsemble(
@@ -111,8 +112,6 @@ def test_curator_reads_through_a_cut_and_keeps_its_session(tmp_path: Path) -> No
             with curators(tmp_path) as clients:
                 through_a_cut(clients, members, network)
 
-    if reason := missing():
-        pytest.skip(reason)
     install()
     with Network(4) as network, network.inside():
         asyncio.run(whole(network))

@@ -14,7 +14,7 @@ from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
 from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, quickest, same_trees
 
@@ -23,8 +23,6 @@ FAR_MS = 40.0
 
 @pytest.fixture
 def network() -> Iterator[Network]:
-    if reason := missing():
-        pytest.skip(reason)
     with Network(4) as network:
         yield network
 
@@ -144,6 +142,7 @@ async def test_an_observer_has_a_log_and_comes_back_by_diff(kinds: str) -> None:
             await same_trees(members)
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.alone
 @cases("ZZZz")
 async def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> None:
@@ -174,6 +173,7 @@ async def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) 
             assert middle["set"] < 4 * FAR_MS  # there and back twice
 
 
+@pytest.mark.needs("namespaces")
 @cases("ZZZ")
 async def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) -> None:
     """Before it can know: others may lead and have written. (Apache's answers at once.)"""

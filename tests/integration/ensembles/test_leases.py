@@ -89,12 +89,11 @@ def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
             wire.Client(port, 1.0, session=had.session, password=had.password)
 
 
+@pytest.mark.needs("namespaces")
 @cases("ZAA", "AAZ", "AAAZ", "AAAZ behind a master", "AAZZ behind a master")
 def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
     """The last member of zkd keeps its client for two timeouts, and is cut off then."""
     kinds, _, master = kinds.partition(" ")
-    if reason := network.missing():
-        pytest.skip(reason)
     sid = kinds.rindex("Z") + 1
     settings = {"syncLimit": "12"} | ({"observerMasterPort": "2191"} if master else {})
 

@@ -54,7 +54,7 @@ def test_a_server_of_another_ensemble_gets_and_gives_no_answer() -> None:
         assert "ensemble" in asked(ours.servers[1].data_dir).silent[3].text
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 async def test_apache_zookeeper_is_named_and_left_alone() -> None:
     async with AsyncEnsemble("ZZA") as members:
         await members.start_led_by(3)

@@ -67,7 +67,7 @@ def stop_zkd(config: Path) -> None:
         record.new.stop()
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 async def test_zkd_migrate_switches_each_member_under_load_and_back() -> None:
     """The members are processes without a service manager. Member 3 leads, and goes last."""
     async with AsyncEnsemble("AAA", settings={"maxSessionTimeout": "60000"}) as members:

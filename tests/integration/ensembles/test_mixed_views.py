@@ -79,7 +79,7 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
     assert operator.code("DELETE", f"/sessions/{sessions[2]}") == "ok"
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 async def test_every_view_names_the_members_that_cannot_answer() -> None:
     def look(members: AsyncEnsemble) -> None:
         clients = {

@@ -13,9 +13,11 @@ import pytest
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
 from tests.harness.async_ensemble import QUICK, SYNC_LIMIT_S, AsyncEnsemble
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, quickest, same_trees
+
+pytestmark = pytest.mark.needs("namespaces")
 
 MIXED = ("AAZ", "ZZA")
 KINDS = ("AAA", *MIXED, "ZZZ")
@@ -185,8 +187,6 @@ def test_a_far_follower_slows_nobody_else_and_stays_in_step(network: Network, ki
 
 
 def test_the_only_one_of_five_voters_that_reaches_the_others_is_elected() -> None:
-    if reason := missing():
-        pytest.skip(reason)
 
     async def work(network: Network) -> None:
         async with AsyncEnsemble("ZZZZZ", settings=QUICK, hosts=network) as members:

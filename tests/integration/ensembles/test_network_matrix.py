@@ -22,9 +22,10 @@ from tests.harness import wire
 from tests.harness.apache import IS_CONTROL_WANTED, Reference
 from tests.harness.certificates import Authority
 from tests.harness.machine import BOTH, FAMILIES, NO_IPV6_IN_KERNEL, Machine, address, machine
-from tests.harness.network import missing
 from tests.harness.servers import ROOT, Server
 from tests.harness.waiting import until
+
+pytestmark = pytest.mark.needs("namespaces")
 
 DNS_DOWN, DNS_FAILS = "dns-down", "dns-fails-later"
 LITERALS, NAMES, DUAL_NAMES, WILDCARDS = "literals", "names", "dual-names", "wildcards"
@@ -97,12 +98,6 @@ CELLS = [
     *(Cell(host, NAMES, 1) for host in HOSTS),
     Cell(DNS_FAILS, NAMES, 3),
 ]
-
-
-@pytest.fixture(autouse=True)
-def namespaces() -> None:
-    if reason := missing():
-        pytest.skip(reason)
 
 
 def http_ports(host: str, sid: int) -> dict[str, str]:

@@ -10,14 +10,14 @@ import pytest
 from tests.compatibility.contract import record
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import zkd_process
-from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.releases import unpack_sources
 from tests.harness.servers import connected
 from zkd import config as configuration
 from zkd.base.bus.queries import Statistics
 from zkd.ops.local.processes import ask, committed_of, refresh_tree_file
 
 pytestmark = [
-    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+    pytest.mark.needs("git"),
 ]
 
 

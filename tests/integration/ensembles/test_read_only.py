@@ -27,6 +27,8 @@ from tests.harness.words import four_letters_async
 from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 
+pytestmark = pytest.mark.needs("namespaces")
+
 SETTINGS = {
     "maxSessionTimeout": "60000",
     "readonlymode.enabled": "true",

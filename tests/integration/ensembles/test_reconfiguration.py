@@ -123,7 +123,7 @@ def test_all_members_begin_again_with_the_last_configuration() -> None:
         assert set(members(ensemble.client(2))) == {2, 3, 4}
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_apaches_shell_changes_the_members() -> None:
     with Changing() as ensemble:
         line = ensemble.add(4)

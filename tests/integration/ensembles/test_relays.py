@@ -87,6 +87,7 @@ async def test_a_relay_feeds_its_region_and_is_replaced() -> None:
             await same_trees(members)
 
 
+@pytest.mark.needs("namespaces")
 async def test_a_region_that_is_cut_off_reads_on_and_catches_up_through_its_relay(network) -> None:
     settings = ONE_VOTER | {"observer.maxStaleness": "5m", "maxSessionTimeout": "60000"}
 

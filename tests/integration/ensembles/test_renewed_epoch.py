@@ -16,7 +16,7 @@ from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, same_trees
 from zkd.base.jute.protocol import Op
 from zkd.cli import main
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 KINDS = "AZZ"
 
 

@@ -16,7 +16,7 @@ from tests.faults.chaos.load import Shape
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import by, operator
-from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import same_trees
@@ -24,7 +24,7 @@ from zkd.cli.ensemble.command import ensemble as command
 from zkd.storage.files import value_files
 
 pytestmark = [
-    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+    pytest.mark.needs("git"),
 ]
 
 

@@ -138,6 +138,7 @@ async def test_a_new_ensemble_has_secret_passwords_from_its_first_session_on() -
         assert not session_key.read(data(members, 1)).secret
 
 
+@pytest.mark.needs("git")
 async def test_an_upgrade_begins_the_use_of_a_key_and_a_rollback_ends_it(old: Path) -> None:
     async with AsyncEnsemble("ZZZ", settings=LASTING) as members:
         members.sources = dict.fromkeys(members.places, old)
@@ -166,6 +167,7 @@ async def test_an_upgrade_begins_the_use_of_a_key_and_a_rollback_ends_it(old: Pa
         assert_move(members, before + secret + await protected(members))
 
 
+@pytest.mark.needs("git")
 async def test_a_prepared_rollback_keeps_the_sessions_with_secret_passwords(old: Path) -> None:
     """The steps follow docs/operations.md."""
     async with AsyncEnsemble("ZZZ", settings=LASTING) as members:
@@ -180,6 +182,7 @@ async def test_a_prepared_rollback_keeps_the_sessions_with_secret_passwords(old:
         assert all(session.is_secret for session in sessions)
 
 
+@pytest.mark.needs("git")
 async def test_an_observer_behind_a_master_counts_and_an_unlisted_server_does_not(
     old: Path,
 ) -> None:
@@ -206,6 +209,7 @@ async def test_an_observer_behind_a_master_counts_and_an_unlisted_server_does_no
         assert all(session.is_secret for session in opened(members, 1, 2, 3, 4))
 
 
+@pytest.mark.needs("git")
 async def test_a_standalone_server_with_a_server_line_makes_a_key(old: Path) -> None:
     """`zkd migrate` gives a standalone server such a line."""
     async with AsyncEnsemble("Z", settings=LASTING) as members:
@@ -219,7 +223,7 @@ async def test_a_standalone_server_with_a_server_line_makes_a_key(old: Path) -> 
         assert_move(members, [before, after])
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 async def test_a_migration_begins_the_use_of_a_key_and_its_rollback_ends_it() -> None:
     async with AsyncEnsemble("AZZ", settings=LASTING) as members:
         await members.start()

@@ -57,6 +57,7 @@ async def test_a_frozen_leader_is_replaced(kinds: str) -> None:
             assert kind != "A" or "short response" not in members.log_from(sid)
 
 
+@pytest.mark.needs("namespaces")
 async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -> None:
     with network.inside():
         async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
@@ -75,6 +76,7 @@ async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Netw
                 await same_trees(members)
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("other", ["runs", "is down"])
 async def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
     with network.inside():

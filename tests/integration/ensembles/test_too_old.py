@@ -12,7 +12,7 @@ from tests.compatibility.contract.record import RELEASES
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import zkd_process
 from tests.harness.errors import assert_facts, assert_fails
-from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.releases import unpack_sources
 from tests.harness.servers import connected
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters
@@ -20,7 +20,7 @@ from tests.harness.words import four_letters
 CODE = "release_too_old"
 
 
-@pytest.mark.skipif(lacks_history(), reason="the history lacks the first release")
+@pytest.mark.needs("git")
 async def test_a_member_of_1_2_0_is_named_until_it_runs_1_3_0(
     tmp_path: Path, run_zkd, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,9 +8,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.network import TwoNetworks, missing
+from tests.harness.network import TwoNetworks
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
+
+pytestmark = pytest.mark.needs("namespaces")
 
 SETTINGS = {
     "multiAddress.enabled": "true",
@@ -22,8 +24,6 @@ SETTINGS = {
 
 @pytest.fixture
 def network() -> Iterator[TwoNetworks]:
-    if reason := missing():
-        pytest.skip(reason)
     with TwoNetworks(3) as network:
         yield network
 

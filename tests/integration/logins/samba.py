@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-
-import ldap
 
 from tests.harness.certificates import Authority
 from tests.harness.network import Namespace
 from tests.harness.process_tree import die_with_parent, kill_tree
 from tests.harness.waiting import until
+
+with suppress(ImportError):  # as in slapd.py
+    import ldap
 
 REALM = "corp.example.org"
 BASE = "dc=corp,dc=example,dc=org"

@@ -18,14 +18,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
 
-import ldap
-from ldap.controls.simple import RelaxRulesControl
-
 from tests.harness.certificates import root
 from tests.harness.process_tree import die_with_parent
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from zkd.plugins.api import AuthFailed, Origin, Unavailable
+
+with suppress(ImportError):  # `make test` lacks it, and imports the tests that it leaves out
+    import ldap
+    from ldap.controls.simple import RelaxRulesControl
 
 BASE = "dc=example,dc=org"
 PEOPLE = f"ou=people,{BASE}"

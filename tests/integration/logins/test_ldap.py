@@ -31,6 +31,8 @@ from tests.integration.logins.slapd import (
 from zkd.plugins.api import AuthFailed, Expired, SettingError, Unavailable
 from zkd.testing import AuthCase, AuthProviderContract
 
+pytestmark = pytest.mark.needs("ldap")
+
 MODES = [{}, TEMPLATE | NO_SERVICE, {"group_source": "memberOf"}]
 
 

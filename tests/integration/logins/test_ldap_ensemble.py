@@ -23,7 +23,7 @@ from tests.harness.plugins import installed
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import SERVICE, Slapd, user_dn
 
-pytestmark = pytest.mark.suite("security")
+pytestmark = [pytest.mark.suite("security"), pytest.mark.needs("ldap")]
 
 RECHECK_S, AUTH_TIMEOUT_S, GRACE_S = 3, 3, 10
 HANG_S = 60

@@ -32,6 +32,8 @@ from tests.integration.logins.slapd import (
 )
 from zkd.plugins.api import AuthFailed, Expired, Origin, Unavailable
 
+pytestmark = pytest.mark.needs("ldap")
+
 ANN = user_dn("ann")
 DIRECT = TEMPLATE | NO_SERVICE
 LONG_AGO = "20200101000000Z"

@@ -31,7 +31,7 @@ from tests.integration.logins import samba as sambas
 from tests.integration.logins.slapd import Slapd, ids, login, outcome, user_dn
 from zkd.plugins.api import AuthFailed, Expired
 
-pytestmark = pytest.mark.suite("security")
+pytestmark = [pytest.mark.suite("security"), pytest.mark.needs("ldap", "namespaces")]
 
 HOST, DOMAIN_HOST = "198.18.0.1", "198.18.0.3"
 PASSWORD = "A long password 1"

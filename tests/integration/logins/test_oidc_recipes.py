@@ -27,7 +27,7 @@ from tests.integration.console.browser import Tab, chromium, expect
 from tests.integration.logins import keycloak, kubernetes
 from zkd.testing.throwaway import Server
 
-pytestmark = pytest.mark.suite("security")
+pytestmark = [pytest.mark.suite("security"), pytest.mark.needs("namespaces")]
 
 DELAY_MS = 100
 LINES_MAX = 15
@@ -91,6 +91,7 @@ def timed(what, call, *arguments):
     print(f"\n{what}: {time.monotonic() - began:.3f} s")
 
 
+@pytest.mark.needs("kerberos")
 def test_the_recipe_for_keycloak(network, tmp_path, monkeypatch):
     host, authority, operator = network.peer_host(PROVIDER), Authority(tmp_path), Operator(tmp_path)
     ann = keycloak.realm("")["users"][0]

@@ -159,6 +159,7 @@ def test_the_members_need_at_most_eight_commands() -> None:
     assert not any(re.search(r"[;&|\n]", command) for command in commands[1:])
 
 
+@pytest.mark.needs("ldap")
 def test_with_ldap(tmp_path: Path) -> None:
     with Slapd() as slapd:
         for user, group in GROUPS.items():

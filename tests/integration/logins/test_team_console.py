@@ -67,6 +67,7 @@ def build(server: testing.Server) -> dict[str, KazooClient]:
     return {"olga": olga, "worker": worker, "bernd": bernd}
 
 
+@pytest.mark.needs("ldap")
 def test_a_member_finds_deletes_and_restores_and_sees_only_the_own_team(
     server: testing.Server, tmp_path: Path
 ) -> None:

@@ -45,6 +45,7 @@ def check(run_zkd, tmp_path):
     return check
 
 
+@pytest.mark.needs("ldap")
 def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
     port = free_port()
     with Slapd() as slapd, IdentityProvider() as provider:
@@ -84,6 +85,7 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
                 wait_until_untroubled(scheme)
 
 
+@pytest.mark.needs("ldap")
 def test_the_check_asks_the_directory_only_on_request(check):
     with Slapd() as slapd:
         slapd.add_user("ann", "secret")

@@ -77,7 +77,7 @@ def busy_client(hosts: str) -> None:
     client.close()
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_the_lines_are_those_of_apache(tmp_path: Path) -> None:
     flags = (
         "-Dzookeeper.audit.enable=true",

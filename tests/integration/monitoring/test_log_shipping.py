@@ -24,7 +24,7 @@ from zkd import testing
 RSYSLOGD = shutil.which("rsyslogd", path="/usr/sbin:/sbin")
 pytestmark = [
     pytest.mark.suite("operation"),
-    pytest.mark.skipif(RSYSLOGD is None, reason="needs rsyslog and rsyslog-elasticsearch"),
+    pytest.mark.needs("rsyslog"),
 ]
 Indexed = list[tuple[str, dict[str, Any]]]
 

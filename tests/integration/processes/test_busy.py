@@ -16,7 +16,7 @@ from kazoo.client import KazooClient
 
 from tests.harness import wire
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.network import Network, missing
+from tests.harness.network import Network
 from tests.harness.process_tree import CpuGroup, die_with_parent, still
 from tests.harness.servers import ROOT, Server
 from tests.harness.waiting import until
@@ -112,7 +112,7 @@ def limited_member(stack: ExitStack, network: Network, sid: int, group: CpuGroup
 
 @pytest.mark.suite("scale")
 @pytest.mark.alone
-@pytest.mark.skipif(missing() is not None, reason=str(missing()))
+@pytest.mark.needs("namespaces")
 def test_members_with_a_quarter_of_a_core_pass_their_probes_under_full_load() -> None:
     """Each member has a cgroup with a CFS quota of 25 ms in 100 ms. `-s` prints the figures."""
     with ExitStack() as stack:

@@ -43,8 +43,6 @@ def place() -> Iterator[Path]:
 def stranger() -> int:
     """A user who may run zkd here."""
     command = [sys.executable, "-c", "import zkd"]
-    if os.geteuid() != 0:
-        pytest.skip("needs root, to be another user")
     if subprocess.run(command, user=STRANGER, check=False, capture_output=True).returncode:
         pytest.skip("another user cannot read the sources")
     return STRANGER
@@ -129,6 +127,7 @@ cd / && exec setpriv --reuid "$user" --regid "$user" --clear-groups env -i "$@"
 """Runs a command as a user, where nothing but one folder can be written."""
 
 
+@pytest.mark.needs("root")
 def test_only_the_data_can_be_written_and_the_user_has_no_name(place: Path, stranger: int) -> None:
     """A read-only root file system, a user id without a passwd entry, an empty environment."""
     data, port = place / "data", stable_ports(1)[0]
@@ -176,6 +175,7 @@ def refused(arguments: Sequence[str], user: int, code: str = "") -> tuple[str, s
     )
 
 
+@pytest.mark.needs("root")
 def test_a_folder_without_rights_is_one_clear_message(place: Path, stranger: int) -> None:
     data = place / "data"
     data.mkdir(0o700)
@@ -201,6 +201,7 @@ def test_a_folder_without_rights_is_one_clear_message(place: Path, stranger: int
     assert ("dataLogDir" in what.split(), where) == (True, str(data))
 
 
+@pytest.mark.needs("root")
 def test_files_without_rights_are_one_clear_message(place: Path, stranger: int) -> None:
     """Among them what a start by root has left, which `zkd doctor files` shows too."""
     data = place / "data"

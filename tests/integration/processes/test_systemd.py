@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -25,9 +24,7 @@ from tests.harness.servers import free_port
 UNITS = Path(__file__).resolve().parents[3] / "systemd"
 WITHIN_S = 30.0
 
-needs_systemd = pytest.mark.skipif(
-    shutil.which("systemd-analyze") is None, reason="systemd is not installed"
-)
+needs_systemd = pytest.mark.needs("systemd")
 
 
 @needs_systemd

@@ -20,7 +20,7 @@ from zkd.base.jute.txn import TxnHeader
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 
 ME, EPOCH = 9, 1
 FIRST = EPOCH << 32 | 1

@@ -38,7 +38,7 @@ from zkd.tree import acl
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 
 LOCAL = "127.0.0.1"
 TREE = TreeSettings(extended_types_enabled=True)

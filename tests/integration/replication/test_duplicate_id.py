@@ -48,7 +48,7 @@ def test_a_copied_myid_is_named_by_all_and_harms_nobody(sid: int) -> None:
             copied.close()
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
     """It drops the warning, which it does not know."""
     with Ensemble("ZAZ") as ensemble:

@@ -19,7 +19,7 @@ from tests.harness.words import monitor
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 
-pytestmark = pytest.mark.apache
+pytestmark = pytest.mark.needs("apache")
 
 
 @pytest.fixture(name="mixed")

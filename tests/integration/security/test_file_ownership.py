@@ -24,7 +24,7 @@ from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
 from zkd.storage.txnlog.replay import replayer
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
+pytestmark = pytest.mark.needs("root")
 
 
 @pytest.fixture(name="place")

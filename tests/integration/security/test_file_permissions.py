@@ -184,7 +184,7 @@ def test_who_can_change_a_folder(above: int, own: int, found: str | None) -> Non
         assert (folder.name if folder else None) == found
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
+@pytest.mark.needs("root")
 def test_a_session_key_of_another_user_is_warned_of(tmp_path: Path) -> None:
     config = load(None, {"dataDir": str(tmp_path)})
     assert list(writable(config)) == []

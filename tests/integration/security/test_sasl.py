@@ -110,6 +110,7 @@ def test_fips_mode_refuses_logins_by_password(users_file: Path) -> None:
         assert strict.client().exists("/") is not None
 
 
+@pytest.mark.needs("kerberos")
 def test_a_wrong_password_and_an_unknown_user_look_the_same(server: Server, wired: Wired) -> None:
     def answers(name: str, password: str) -> list[bytes | None]:
         client = wired(server)
@@ -122,6 +123,7 @@ def test_a_wrong_password_and_an_unknown_user_look_the_same(server: Server, wire
     assert answers("ann", "guess") == answers("eve", "guess") == [refusal, None]
 
 
+@pytest.mark.needs("kerberos")
 def test_what_follows_a_login_waits_for_it(server: Server, wired: Wired) -> None:
     """One client sends its answer, a create with the scheme auth and whoAmI in one packet."""
     client = wired(server)
@@ -213,6 +215,7 @@ def realm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Realm]:
         yield running
 
 
+@pytest.mark.needs("kerberos")
 def test_kerberos(realm: Realm, users_file: Path, wired: Wired) -> None:
     """By a ticket, and on the same port by a password."""
     settings = {
@@ -236,6 +239,7 @@ def test_kerberos(realm: Realm, users_file: Path, wired: Wired) -> None:
         assert rubbish.call(Op.SASL, wire.buffer(b"`rubbish"))[0] == Err.AUTH_FAILED
 
 
+@pytest.mark.needs("kerberos")
 def test_the_shell(realm: Realm, users_file: Path) -> None:
     settings = {"sasl.keytab": realm.keytab("zookeeper/localhost"), "sasl.users": users_file}
     with testing.server({**settings, "sessionRequireClientSASLAuth": True}) as server:
@@ -268,7 +272,7 @@ def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_
             client.close()
 
 
-@pytest.mark.apache
+@pytest.mark.needs("kerberos", "apache")
 @pytest.mark.parametrize("mechanism", ["DIGEST-MD5", "GSSAPI"])
 def test_the_java_client(realm: Realm, users_file: Path, tmp_path: Path, mechanism: str) -> None:
     """zkCli, which reads its login from a JAAS file; the server its own from another."""
@@ -298,6 +302,7 @@ def test_the_java_client(realm: Realm, users_file: Path, tmp_path: Path, mechani
         assert "Created /mine" in done.stdout + done.stderr
 
 
+@pytest.mark.needs("kerberos")
 def test_a_key_table_that_is_not_there_stops_the_start(realm: Realm) -> None:
     with pytest.raises(ServerFailed, match=r"(?s)/missing.*sasl\.keytab.*code: plugin_unusable"):
         testing.server({"sasl.keytab": realm.folder / "missing"}).__enter__()

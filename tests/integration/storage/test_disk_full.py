@@ -31,6 +31,8 @@ from tests.harness.waiting import until
 from zkd import cli, testing
 from zkd.telemetry.status.reasons import DISK_FULL
 
+pytestmark = pytest.mark.needs("root")
+
 SIZE_MIB = 24
 SETTINGS = {"tickTime": "500", "minSessionTimeout": "4000", "flush.interval": "200"}
 SESSION_S = 4.0

@@ -60,6 +60,7 @@ def tree_bytes(server: Server) -> int:
     return sum(file.stat().st_blocks * 512 for file in server.data_dir.glob("tree-*"))
 
 
+@pytest.mark.needs("root")
 def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_zkd: RunZkd) -> None:
     with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
         client = server.client(timeout=30)
@@ -117,6 +118,7 @@ def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: Ru
         assert_unharmed(servers.values())
 
 
+@pytest.mark.needs("root")
 def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
     with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
         create = wire.create("/n", bytes(50_000), wire.OPEN, 2)
@@ -131,6 +133,7 @@ def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
             assert 1 <= [client.next().err for _ in range(10)].count(0) < 10
 
 
+@pytest.mark.needs("root")
 def test_growth_since_the_last_flush_counts_against_the_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,7 +169,7 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
 
 
 @pytest.mark.suite("ensembles")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_apache_zookeeper_and_a_follower_pass_the_error_on() -> None:
     ensemble = Ensemble("ZAZ", started=False, **FOUNDING)
     servers = ensemble.servers
@@ -188,7 +191,7 @@ def test_apache_zookeeper_and_a_follower_pass_the_error_on() -> None:
 
 
 @pytest.mark.suite("ensembles")
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_disks_that_fill_under_a_leader_of_apache_zookeeper_are_enlarged(run_zkd: RunZkd) -> None:
     """The steps of docs/runbooks/disk-full.md for a mixed ensemble."""
     ensemble = Ensemble("ZZA", started=False, **FOUNDING)

@@ -24,12 +24,14 @@ from tests.harness import wire
 from tests.harness.disks import fill, mounted
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.process_tree import still
-from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.releases import unpack_sources
 from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd.storage.treefile.reader import open_tree
+
+pytestmark = pytest.mark.needs("root")
 
 MB = 1 << 20
 VOLUME_MB = 200
@@ -247,7 +249,7 @@ def test_writes_wait_while_a_reader_pins_the_wal_of_a_large_tree(data: Path) -> 
 
 
 @pytest.mark.suite("scale")
-@pytest.mark.skipif(lacks_history(), reason="the history lacks release 1.1.0")
+@pytest.mark.needs("git")
 @pytest.mark.parametrize(("count", "size"), [(10, 100_000), (10, 3000), (20_000, 20_000)])
 def test_a_volume_that_release_1_1_has_filled_serves_again(
     data: Path, tmp_path: Path, count: int, size: int

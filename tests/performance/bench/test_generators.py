@@ -32,16 +32,11 @@ WORKLOADS = (
     "get", "exists", "children", "set", "create", "create-delete", "mixed", "ephemeral", "multi",
     "watch", "connect", "populate", "cleanup",
 )  # fmt: skip
-needs_compiler = pytest.mark.skipif(
-    shutil.which("make") is None or shutil.which(os.environ.get("CC", "cc")) is None,
-    reason="no make or C compiler",
-)
 
 
 @pytest.fixture(scope="module", autouse=True)
 def built() -> None:
-    if shutil.which("make") and shutil.which(os.environ.get("CC", "cc")):
-        generator.build()
+    generator.build()
 
 
 def attempts(fault: str = "", where: str = "/keys/") -> Iterator[tuple[FakeServer, float]]:
@@ -57,7 +52,6 @@ def zkbench(port: int, workload: str, seconds: float = SECONDS[0], size: int = 1
     return generator.run(f"127.0.0.1:{port}", case, timing, pids=str(os.getpid()))
 
 
-@needs_compiler
 def test_concurrent_builds_link_zkbench_once(tmp_path, monkeypatch) -> None:
     """A second linker would replace the program while the first caller runs it."""
     for source in (generator.FOLDER / "Makefile", *generator.FOLDER.glob("*.[ch]")):
@@ -71,7 +65,6 @@ def test_concurrent_builds_link_zkbench_once(tmp_path, monkeypatch) -> None:
     assert (tmp_path / "calls").read_text().count("-o zkbench") == 1
 
 
-@needs_compiler
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_zkbench_counts_right_answers(workload: str) -> None:
     for server, seconds in attempts():
@@ -89,14 +82,12 @@ def test_zkbench_counts_right_answers(workload: str) -> None:
         assert left == []
 
 
-@needs_compiler
 @pytest.mark.parametrize("size", [0, 7, 8, 15, 16, 17, 5000])
 def test_zkbench_checks_data_of_any_size(size: int) -> None:
     with fake_server() as server:
         assert zkbench(server.port, "mixed", size=size).bad == 0
 
 
-@needs_compiler
 def test_values_do_not_repeat_among_znodes_or_runs() -> None:
     values = []
     for _ in range(2):
@@ -107,7 +98,6 @@ def test_values_do_not_repeat_among_znodes_or_runs() -> None:
     assert len(zlib.compress(b"".join(sorted(values)), 9)) > 0.98 * 1000 * len(values)
 
 
-@needs_compiler
 @pytest.mark.parametrize(
     ("fault", "workload"),
     [
@@ -125,7 +115,6 @@ def test_zkbench_finds_a_wrong_answer(fault: str, workload: str) -> None:
     assert result.bad_kinds.get(fault, 0) >= 1, result.bad_kinds
 
 
-@needs_compiler
 def test_zkbench_without_a_server_is_no_result() -> None:
     with fake_server() as server:
         port = server.port
@@ -139,7 +128,6 @@ def open_loop(server: FakeServer) -> Result:
     return generator.run(f"127.0.0.1:{server.port}", case, Timing(1.0, 0.1), options=rates)
 
 
-@needs_compiler
 def test_a_stall_counts_for_every_request_that_was_due_in_it() -> None:
     with fake_server("stall") as server:
         result = open_loop(server)
@@ -150,7 +138,6 @@ def test_a_stall_counts_for_every_request_that_was_due_in_it() -> None:
         assert kind["maximum"] >= kind["p99.9"] >= kind["p99"] > 0.9 * STALL_S * 1e6
 
 
-@needs_compiler
 def test_a_late_generator_reports_its_delay_and_omits_nothing() -> None:
     with fake_server() as server, ThreadPoolExecutor() as pool:
         running = pool.submit(open_loop, server)
@@ -165,7 +152,6 @@ def test_a_late_generator_reports_its_delay_and_omits_nothing() -> None:
     assert min(result.delays["p99"], result.reads["p99"]) > 0.9 * STALL_S * 1e6
 
 
-@needs_compiler
 def test_the_busiest_thread_is_that_of_the_load_and_not_of_the_past() -> None:
     """The main thread of this process has run longer, but before the load."""
     for server, seconds in attempts("spin"):
@@ -176,7 +162,6 @@ def test_the_busiest_thread_is_that_of_the_load_and_not_of_the_past() -> None:
     assert STALL_S <= result.thread_cpu_s <= result.load_cpu_s + result.deferred_cpu_s + 0.05
 
 
-@needs_compiler
 def test_the_compiler_of_a_jvm_is_not_the_busiest_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.performance.bench.fake.THREAD_NAME", "C2 CompilerThread0")
     with fake_server() as server:

@@ -23,8 +23,6 @@ def _newer(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(name="image", scope="session")
 def _image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[containers.Image]:
-    if reason := containers.missing():
-        pytest.skip(reason)
     folder = tmp_path_factory.mktemp("image")
     yield containers.build(folder)
     shutil.rmtree(folder)

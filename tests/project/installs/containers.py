@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
@@ -44,14 +43,6 @@ class Image:
 
     root: Path
     config: Mapping[str, Any]
-
-
-def missing() -> str | None:
-    """Why no image can be built here, or None."""
-    if os.getuid() != 0:
-        return "only root builds and runs the image"
-    lacking = [tool for tool in ("buildah", "debootstrap") if shutil.which(tool) is None]
-    return f"{' and '.join(lacking)} not installed" if lacking else None
 
 
 def build(folder: Path) -> Image:

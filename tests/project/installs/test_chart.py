@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -12,7 +11,6 @@ import pytest
 import yaml
 
 from tests.compatibility.contract.record import RELEASES
-from tests.harness.releases import lacks_history
 from tests.project.installs.chart import CHART, EVERYTHING, IMAGE, helm, manifest, rendered
 from tests.project.installs.kubelet import MANIFEST
 from tests.project.installs.run import ROOT
@@ -20,7 +18,7 @@ from zkd.config import keys, load
 from zkd.ops.container import files, variables
 
 pytestmark = [
-    pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm"),
+    pytest.mark.needs("helm"),
 ]
 PARENT = """
 apiVersion: v2
@@ -129,7 +127,7 @@ def test_each_empty_dir_has_a_size_limit(size: str, given: str, limit: str) -> N
     assert limits == {"tmp": limit, "data": limit, "credentials": "16Mi"}
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+@pytest.mark.needs("root")
 def test_volume_permissions_gives_another_users_files_to_the_server(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir(0o700)
     (tmp_path / "data/log").touch()
@@ -142,7 +140,7 @@ def test_volume_permissions_gives_another_users_files_to_the_server(tmp_path: Pa
     assert {path.stat().st_uid for path in (tmp_path, *tmp_path.rglob("*"))} == {2000000}
 
 
-@pytest.mark.skipif(lacks_history(), reason="needs the git history")
+@pytest.mark.needs("git")
 def test_the_values_of_the_last_release_suffice(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` takes even the defaults from the earlier chart."""
     chart = shutil.copytree(CHART, tmp_path / "zkd")

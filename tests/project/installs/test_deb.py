@@ -11,7 +11,6 @@ import itertools
 import json
 import os
 import re
-import shutil
 import subprocess
 import zipfile
 from collections.abc import Iterator
@@ -20,12 +19,12 @@ from pathlib import Path
 import pytest
 
 from tests.project.installs.hosts import APT, as_installed, build, network, put, shell
-from tests.project.systemd.machine import ROOT, Machine, machine, missing
+from tests.project.systemd.machine import ROOT, Machine, machine
 from zkd import __version__
 
 pytestmark = [
-    pytest.mark.skipif(missing() is not None, reason=str(missing())),
-    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+    pytest.mark.needs("boot"),
+    pytest.mark.needs("debhelper"),
 ]
 
 OLDER = "0.0.1"
@@ -99,7 +98,7 @@ def plugin_wheel(folder: Path) -> Path:
     return wheel
 
 
-@pytest.mark.skipif(shutil.which("lintian") is None, reason="needs lintian")
+@pytest.mark.needs("debhelper")
 def test_lintian_finds_no_error(newer: Path) -> None:
     done = subprocess.run(["lintian", "--fail-on=error", newer], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -231,7 +230,7 @@ def three_machines(folder: Path) -> Iterator[list[Machine]]:
         yield list(machines.values())
 
 
-@pytest.mark.skipif(shutil.which("ansible-playbook") is None, reason="needs Ansible")
+@pytest.mark.needs("ansible")
 def test_the_playbook_installs_three_servers_and_restarts_one_at_a_time(
     older: Path, newer: Path, tmp_path: Path
 ) -> None:

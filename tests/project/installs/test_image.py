@@ -15,12 +15,10 @@ import pytest
 
 from tests.harness.network import Network
 from tests.harness.waiting import until
-from tests.project.installs.containers import WITHIN_S, Container, Image, missing
+from tests.project.installs.containers import WITHIN_S, Container, Image
 from tests.project.installs.kubelet import Kubelet
 
-pytestmark = [
-    pytest.mark.skipif(missing() is not None, reason=str(missing())),
-]
+pytestmark = pytest.mark.needs("image", "namespaces")
 Run = Callable[..., Container]
 
 

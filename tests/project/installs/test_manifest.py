@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import secrets
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -15,9 +14,8 @@ from typing import Any
 import pytest
 
 from tests.compatibility.contract.record import RELEASES
-from tests.harness.network import Namespace, Network, missing
+from tests.harness.network import Namespace, Network
 from tests.harness.process_tree import die_with_parent
-from tests.harness.releases import lacks_history
 from tests.harness.waiting import until
 from tests.project.installs.chart import CHART, EVERYTHING, IMAGE, rendered
 from tests.project.installs.containers import WITHIN_S, Image
@@ -26,8 +24,8 @@ from tests.project.installs.run import ROOT
 
 TOOLS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "openssl")
 pytestmark = [
-    pytest.mark.skipif(missing() is not None, reason=str(missing())),
-    pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=f"needs {TOOLS}"),
+    pytest.mark.needs("image"),
+    pytest.mark.needs("kubernetes", "helm"),
 ]
 Run = Callable[..., subprocess.CompletedProcess[str]]
 APPLY = ("kubectl", "apply", "--validate=strict", "--warnings-as-errors", "-f", "-")
@@ -103,7 +101,7 @@ def test_kubernetes_takes_the_manifest_under_its_strictest_rules_for_pods(run: R
     assert "restricted" in run(*APPLY, given=text.replace("- ALL", "- KILL")).stderr
 
 
-@pytest.mark.skipif(lacks_history(), reason="needs the git history")
+@pytest.mark.needs("git")
 def test_the_manifest_can_be_applied_over_the_last_release(run: Run) -> None:
     file = f"{[*RELEASES.values()][-1]}:{MANIFEST.relative_to(ROOT)}"
     old = subprocess.check_output(["git", "show", file], cwd=ROOT, text=True)

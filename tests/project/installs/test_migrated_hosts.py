@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,12 +16,11 @@ from tests.harness.errors import assert_error
 from tests.harness.waiting import until
 from tests.project.installs.hosts import APT, as_installed, put, shell
 from tests.project.installs.test_migrations import JAVA_SECURITY, SMALL_JVM, attempt
-from tests.project.systemd.machine import Machine, machine, missing
+from tests.project.systemd.machine import Machine, machine
 
-MISSING = missing() or apache.missing()
 pytestmark = [
-    pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
-    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+    pytest.mark.needs("boot", "apache"),
+    pytest.mark.needs("debhelper"),
 ]
 
 UNITS = "/etc/systemd/system"

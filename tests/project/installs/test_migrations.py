@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
@@ -16,13 +15,12 @@ import pytest
 from tests.harness import apache
 from tests.harness.errors import assert_error, assert_facts
 from tests.project.installs.hosts import APT, LOGIN, everywhere, network, put, shell
-from tests.project.systemd.machine import ROOT, Machine, missing
+from tests.project.systemd.machine import ROOT, Machine
 from tests.project.systemd.pages import follow_steps, steps
 
-MISSING = missing() or apache.missing()
 pytestmark = [
-    pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
-    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+    pytest.mark.needs("boot", "apache"),
+    pytest.mark.needs("debhelper"),
 ]
 
 Hosts = Mapping[str, Machine]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from tests.project.installs.chart import IMAGE, rendered
 from tests.project.installs.containers import Image
 from tests.project.installs.kubelet import Kubelet
 
-pytestmark = pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm")
+pytestmark = pytest.mark.needs("helm", "image", "namespaces")
 NEVER_S = 30
 """Several times what empty servers need to elect a leader."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
@@ -16,13 +15,12 @@ import pytest
 
 from tests.harness.waiting import until
 from tests.project.installs.hosts import APT, LOGIN, everywhere, network, put, shell, start_sshd
-from tests.project.systemd.machine import ROOT, Machine, missing
+from tests.project.systemd.machine import ROOT, Machine
 from tests.project.systemd.pages import State, Step, follow_steps, steps
 
-MISSING = missing()
 pytestmark = [
-    pytest.mark.skipif(MISSING is not None, reason=str(MISSING)),
-    pytest.mark.skipif(shutil.which("dh") is None, reason="needs debhelper"),
+    pytest.mark.needs("boot"),
+    pytest.mark.needs("debhelper"),
 ]
 
 Hosts = Mapping[str, Machine]

@@ -22,7 +22,7 @@ With ZKD_PAGE_OUTPUT=FILE every command is appended to FILE with its output, for
 
 `follow` types a page on a `Machine` with a systemd. `follow_here` needs none and takes a second:
 
-    @pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
+    @pytest.mark.needs("namespaces")
     def test_backup(tmp_path: Path) -> None:
         follow_here("backup.md", tmp_path, before="mkdir -p /etc/zkd; ...")
 
@@ -38,7 +38,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import threading
 import time
@@ -224,16 +223,6 @@ def follow_steps(
     would be the commands that follow, so the commands get none."""
     alone = (replace(step, command=f"{{ {step.command}\n}} </dev/null") for step in chosen)
     _follow(name, Shell([*machine.enter, "env", "-i"], environment), states or {}, alone)
-
-
-def no_room() -> str | None:
-    """Why `follow_here` cannot work on this machine, or None."""
-    if os.getuid() != 0:
-        return "root has to make the namespaces"
-    if any(shutil.which(program) is None for program in ("unshare", "ip")):
-        return "unshare or ip is not installed"
-    done = subprocess.run([*_UNSHARE, "true"], capture_output=True, check=False)
-    return None if done.returncode == 0 else f"no namespaces: {done.stderr.decode()}"
 
 
 def follow_here(

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.project.systemd.machine import ROOT
-from tests.project.systemd.pages import follow_here, no_room, steps
+from tests.project.systemd.pages import follow_here, steps
 
 # ---- docs/commands.md: on one server, and in part on three members and a new one
 
-pytestmark = pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
+pytestmark = pytest.mark.needs("namespaces")
 
 ENSEMBLE = r"""
 set -e

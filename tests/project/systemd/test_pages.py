@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.systemd.machine import ROOT, Machine, machine, missing
+from tests.project.systemd.machine import ROOT, Machine, machine
 from tests.project.systemd.pages import Step, follow, follow_steps, steps
 from tests.project.systemd.site import build
 
-pytestmark = pytest.mark.skipif(missing() is not None, reason=str(missing()))
+pytestmark = pytest.mark.needs("boot")
 
 
 @pytest.fixture(name="booted")

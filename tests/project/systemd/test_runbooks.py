@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.systemd.machine import ROOT, Machine, machine, missing
+from tests.project.systemd.machine import ROOT, Machine, machine
 from tests.project.systemd.pages import follow, follow_steps, steps
 from tests.project.systemd.site import build
 
 pytestmark = [
     pytest.mark.suite("operation"),
-    pytest.mark.skipif(missing() is not None, reason=str(missing())),
+    pytest.mark.needs("boot"),
 ]
 
 SERVICES = ("zkd", "zkd@zk2", "zkd@zk3")

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.harness.waiting import until
-from tests.project.systemd.machine import Machine, machine, missing
+from tests.project.systemd.machine import Machine, machine
 
-pytestmark = pytest.mark.skipif(missing() is not None, reason=str(missing()))
+pytestmark = pytest.mark.needs("boot")
 
 
 @pytest.fixture(scope="module", name="booted")

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.project.systemd.machine import ROOT
-from tests.project.systemd.pages import Step, follow_here, no_room, steps
+from tests.project.systemd.pages import Step, follow_here, steps
 
-pytestmark = pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")
+pytestmark = pytest.mark.needs("namespaces")
 
 NO_SERVER = "mkdir -p /etc/zkd"
 SERVER = """

@@ -123,7 +123,7 @@ def test_apache_zookeepers_folder_is_left_alone(
     assert_fails(run(capsys, "restore", snapshot, "--data", old.parent, "--replace"), "apache_data")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
+@pytest.mark.needs("root")
 def test_root_leaves_files_that_their_user_can_open(
     data: Path, snapshot: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

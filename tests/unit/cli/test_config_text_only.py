@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from tests.compatibility.contract.record import RELEASES
-from tests.harness.releases import ROOT, lacks_history
+from tests.harness.releases import ROOT
 from zkd import cli
 
 BASE = "dataDir=/nowhere/data\ninitLimit=5\nsyncLimit=2\n"
@@ -66,7 +66,7 @@ def test_the_examples_pass(errors):
     assert {tuple(errors(file.read_text())) for file in ROOT.glob("conf/*.cfg")} == {()}
 
 
-@pytest.mark.skipif(lacks_history(), reason="the repository lacks the earlier releases")
+@pytest.mark.needs("git")
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_secure_example_of_every_release_passes(errors, release):
     command = ["git", "-C", ROOT, "show", f"{RELEASES[release]}:conf/secure.cfg"]

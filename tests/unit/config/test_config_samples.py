@@ -218,11 +218,9 @@ def test_the_metrics_port_of_the_prometheus_provider(tmp_path: Path) -> None:
     assert read(tmp_path, text).metrics_http_port == 7000
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_the_file_that_debians_package_installs() -> None:
     installed = Path("/etc/zookeeper/conf/zoo.cfg")
-    if not installed.exists():
-        pytest.skip("Debian's package is not installed")
     examined = examine(installed)
     assert examined.config is not None, examined.errors
     assert examined.config.listen_port == 2181

@@ -235,9 +235,6 @@ def test_the_engine_replays_apaches_log_into_apaches_tree(tmp_path: Path) -> Non
 @pytest.fixture
 def loaded(tmp_path: Path) -> Iterator[tuple[Path, apache.Apache]]:
     """Apache ZooKeeper started on what was exported here."""
-    reason = apache.missing()
-    if reason:
-        pytest.skip(reason)
     mine = tmp_path / "mine"
     imported(mine, "standalone-snapshot.13", 0x13).close()
     target = tmp_path / "apache" / "data" / "version-2"
@@ -250,7 +247,7 @@ def loaded(tmp_path: Path) -> Iterator[tuple[Path, apache.Apache]]:
         yield mine, server
 
 
-@pytest.mark.apache
+@pytest.mark.needs("apache")
 def test_apache_zookeeper_loads_what_was_exported(
     loaded: tuple[Path, apache.Apache],
 ) -> None:

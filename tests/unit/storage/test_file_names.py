@@ -187,7 +187,7 @@ def test_a_store_claims_the_file_that_it_writes(tmp_path: Path) -> None:
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"file": b"all of it"}
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.needs("root")
 def test_the_servers_user_can_test_the_lock_of_root(tmp_path: Path) -> None:
     os.chown(tmp_path, 65534, 65534)
     with claimed(tmp_path / "file"):

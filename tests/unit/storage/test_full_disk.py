@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -12,13 +10,14 @@ from typing import Any
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
+from tests.harness.disks import mounted
 from tests.harness.errors import raises
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogFull
 from zkd.storage.repair.check import check
 from zkd.storage.treefile.reader import open_tree
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("root")]
 
 MIB = 1 << 20
 SETTINGS = replace(
@@ -33,17 +32,10 @@ SETTINGS = replace(
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
     """An empty file system of 8 MiB."""
-    if os.geteuid() != 0:
-        pytest.skip("needs the right to mount")
     folder = tmp_path / "disk"
     folder.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=8m", "zkd-test", str(folder)]
-    if subprocess.run(mount, check=False, capture_output=True).returncode != 0:
-        pytest.skip("mounting a tmpfs is not permitted here")
-    try:
+    with mounted(folder, 8):
         yield folder
-    finally:
-        subprocess.run(["umount", "-l", str(folder)], check=True)
 
 
 def fill(folder: Path) -> Path:

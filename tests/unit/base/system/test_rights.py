@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from zkd.base.system import rights
 NAMELESS = 54321
 """A user and group without entries, as containers have them."""
 
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
+as_root = pytest.mark.needs("root")
 
 
 @as_root

@@ -22,7 +22,7 @@ from zkd.server.supervisor import dry_run
 from zkd.storage.files import DirectoryLock, is_locked
 
 GUARD = "datadir.autocreate=false"
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounts and other users need root")
+needs_root = pytest.mark.needs("root")
 
 
 @pytest.fixture

@@ -184,7 +184,7 @@ def test_a_failed_export_leaves_nothing(config, tmp_path, monkeypatch) -> None:
     assert list((tmp_path / "old").iterdir()) == []
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as two users")
+@pytest.mark.needs("root")
 @pytest.mark.parametrize(
     ("mode", "snapshots", "logs"), [(0o644, "12345", "12345"), (0o600, "345", "45")]
 )
