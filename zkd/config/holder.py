@@ -111,11 +111,13 @@ def holds(sockets: Path, data_dir: Path) -> bool:
 
 def supervisor_at(sockets: Path) -> int | None:
     """The process ID of the supervisor whose storage process listens there. Raises OSError."""
+    import psutil
+
     for pid in map(_process_at, Path(reach(sockets)).glob("storage.*")):
-        if pid > 0:
-            parent = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
-            if Path(f"/proc/{parent}/cmdline").read_bytes().startswith(b"zkd: supervisor"):
-                return parent
+        with contextlib.suppress(psutil.Error):
+            parent = psutil.Process(pid).parent() if pid > 0 else None
+            if parent and " ".join(parent.cmdline()).startswith("zkd: supervisor"):
+                return parent.pid
     return None
 
 

@@ -216,7 +216,8 @@ def _cpu_s(thread: threading.Thread) -> float:
 
 
 def _sleeps(thread: threading.Thread) -> bool:
-    """Return whether a thread is waiting for an event, not for a CPU or a page. See proc(5)."""
+    """Return whether a thread is waiting for an event, not for a CPU or a page. See proc(5):
+    psutil has no states of threads."""
     try:
         status = Path(f"/proc/self/task/{thread.native_id}/stat").read_bytes()
     except OSError:

@@ -110,6 +110,8 @@ class Child:
     """Whether the supervisor has ordered a stop. The main loop must then end."""
     served: bool = False
     """Whether this process was restarted after the server had begun serving."""
+    server_started: float = 0.0
+    """The Unix time at which the supervisor started."""
     hung_plugins: tuple[str, ...] = ()
     """The plugins to skip, because earlier launches of this process hung while loading them."""
     deaths: int = 0

@@ -15,7 +15,6 @@ import signal
 import sys
 import threading
 import time
-from pathlib import Path
 from types import FrameType
 from typing import Final
 
@@ -115,8 +114,10 @@ def _disable_alternate_stack() -> None:
 
 
 def _state(pid: int) -> str:
-    """Return a process's state as in proc(5): D waits for a disk, T is stopped."""
+    """Return a process's state, such as "disk-sleep" or "stopped"."""
+    import psutil
+
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (OSError, IndexError):
+        return psutil.Process(pid).status()
+    except (psutil.Error, OSError):
         return "?"

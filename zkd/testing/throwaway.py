@@ -18,10 +18,12 @@ import tempfile
 import time
 import uuid
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
+
+import psutil
 
 from zkd.testing.ports import HOST, is_free, stable_ports
 
@@ -217,8 +219,7 @@ class Server:
         if self._process is None:
             return {}
         supervisor = self._process.pid
-        named = {_process_name(pid): pid for pid in _children(supervisor)}
-        named.pop("", None)
+        named = dict(_named_children(supervisor))
         named.pop("supervisor", None)  # a child that has not taken its name yet
         return {"supervisor": supervisor} | named
 
@@ -255,33 +256,14 @@ def setting_text(value: object) -> str:
     return str(value)
 
 
-def _stat_fields(pid: str) -> list[str]:
-    """Return the fields of /proc/PID/stat after the name (state, parent, ...), or [] if gone."""
-    try:
-        text = Path("/proc", pid, "stat").read_text()
-    except OSError:
-        return []
-    return text.rpartition(")")[2].split()
-
-
-def _children(parent: int) -> list[int]:
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            fields = _stat_fields(entry.name)
-            if fields and int(fields[1]) == parent and fields[0] != "Z":
-                found.append(int(entry.name))
-    return found
-
-
-def _process_name(pid: int) -> str:
-    """Return "peer" for the process title "zkd: peer [name]", or "" for any other title format."""
-    try:
-        title = Path("/proc", str(pid), "cmdline").read_bytes()
-    except OSError:
-        return ""
-    name = title.rstrip(b"\0").decode("utf-8", "replace").partition(" [")[0]
-    return name.removeprefix("zkd: ") if name.startswith("zkd: ") else ""
+def _named_children(parent: int) -> Iterator[tuple[str, int]]:
+    """Yield "peer" and the ID for a running child with the title "zkd: peer [name]", and so on."""
+    with suppress(psutil.Error, OSError):
+        for child in psutil.Process(parent).children():
+            with suppress(psutil.Error, OSError):  # also raised for a zombie
+                title = " ".join(child.cmdline()).partition(" [")[0]
+                if title.startswith("zkd: "):
+                    yield title.removeprefix("zkd: "), child.pid
 
 
 def _runs(pid: int) -> bool:
@@ -291,11 +273,10 @@ def _runs(pid: int) -> bool:
     locks and ports of the process.
     """
     try:
-        threads = [thread.name for thread in Path(f"/proc/{pid}/task").iterdir()]
-    except OSError:
+        process = psutil.Process(pid)
+        return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
+    except (psutil.Error, OSError):
         return False
-    states = {state for one in threads for state in _stat_fields(f"{pid}/task/{one}")[:1]}
-    return not states <= {"Z", "X"}
 
 
 def _wait_gone(pids: Any) -> None:

@@ -159,7 +159,7 @@ def test_a_process_that_hangs_is_in_the_answer_too_and_one_may_be_asked_alone(
     since = len(server.log.read_text())
     with still(server, "admin"):
         os.kill(pids["supervisor"], signal.SIGQUIT)
-        until(lambda: any("is in state T" in line for line in logged(server, since)))
+        until(lambda: any("is in state stopped" in line for line in logged(server, since)))
     since = len(server.log.read_text())
     time.sleep(0.5)  # a process answers twice a second at most
     os.kill(pids["peer"], signal.SIGQUIT)

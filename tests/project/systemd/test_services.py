@@ -55,6 +55,19 @@ def test_a_started_service_serves_and_says_so(booted: Machine, zkd: str) -> None
     assert [line["PRIORITY"] for line in ready] == ["6"]
 
 
+def test_a_service_without_proc_stat_has_the_process_metrics(booted: Machine) -> None:
+    lines = "clientPort=2190", "admin.enableServer=false", "metricsProvider.className=prometheus"
+    began = time.time()
+    service = install(booted, "/etc/zkd/scraped.cfg", "dataDir=/var/lib/zkd-scraped", *lines)
+    assert property_of(booted, service, "ProcSubset") == "pid"
+    scrape = "curl -s http://127.0.0.1:7000/metrics"
+    booted.until(scrape, "znode_count")
+    values = dict(re.findall(r"^process_(\w+) (\S+)$", booted.told(scrape), re.MULTILINE))
+    booted.run(f"systemctl stop {service}")
+    assert began <= float(values["start_time_seconds"]) <= time.time()
+    assert float(values["resident_memory_bytes"]) > 0
+
+
 def test_a_bundle_has_the_journal_of_the_service(booted: Machine, zkd: str) -> None:
     booted.run("mkdir /tmp/bundle; cd /tmp/bundle; zkd doctor --bundle /etc/zkd/zoo.cfg")
     journal = booted.told("tar -xOf /tmp/bundle/*.tar.gz --wildcards '*logs/journal.txt'")

@@ -14,7 +14,6 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import BinaryIO, Final
 
 POLL_S: Final = 0.05
@@ -52,27 +51,22 @@ def run(command: str, within_s: float | None = None) -> tuple[int | None, str]:
 
 def _end_family(process: subprocess.Popen[bytes]) -> None:
     """Send SIGTERM to the shell and its descendants, and SIGKILL to the shell if it stays."""
-    for pid in _family(process.pid):
-        with suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGTERM)
+    import psutil
+
+    family = []
+    with suppress(psutil.Error):  # the shell has become sudo, and /proc hides it
+        family = psutil.Process(process.pid).children(recursive=True)
+    with suppress(PermissionError):
+        process.terminate()
+    for member in family:
+        with suppress(psutil.Error):
+            member.terminate()
     try:
         process.wait(GRACE_S)
     except subprocess.TimeoutExpired:
         with suppress(PermissionError):  # the shell has become sudo
             process.kill()
             process.wait()
-
-
-def _family(pid: int) -> list[int]:
-    children: dict[int, list[int]] = {}
-    for entry in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, IndexError):  # the process has ended
-            parent = int((entry / "stat").read_bytes().rpartition(b")")[2].split()[1])
-            children.setdefault(parent, []).append(int(entry.name))
-    found = [pid]
-    for one in found:
-        found += children.pop(one, ())
-    return found
 
 
 @contextmanager

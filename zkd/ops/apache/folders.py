@@ -116,7 +116,8 @@ class ApacheFolders:
 
 
 def _written_log(link: Path, logs: dict[str, Path]) -> Path | None:
-    """Return the file of `logs` that a descriptor in /proc has open for writing, or None."""
+    """Return the file of `logs` that a descriptor in /proc has open for writing, or None. psutil's
+    `open_files` omits the files of a server in a container, whose paths do not exist here."""
     with contextlib.suppress(OSError):
         log = logs.get(link.readlink().name)
         if log is not None and link.lstat().st_mode & stat.S_IWUSR and link.samefile(log):

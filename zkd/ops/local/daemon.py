@@ -20,7 +20,7 @@ START_WITHIN_S: Final = 30.0
 """
 STOP_WITHIN_S: Final = 30.0
 _LOOK_AGAIN_S: Final = 0.02
-_SERVERS: Final = (b"zkd: supervisor", b"org.apache.zookeeper.server.")
+_SERVERS: Final = ("zkd: supervisor", "org.apache.zookeeper.server.")
 """Parts of a server's command line. During a migration, the PID file may be Apache ZooKeeper's."""
 
 
@@ -36,9 +36,11 @@ def server_in(pid_file: Path) -> int | None:
 def _is_server(pid: int) -> bool:
     """Whether the process `pid` is a server. After a crash or a reboot, the PID in a file may
     belong to any process."""
-    with suppress(OSError):
-        command = Path(f"/proc/{pid}/cmdline").read_bytes()
-        is_process = f"\nTgid:\t{pid}\n".encode() in Path(f"/proc/{pid}/status").read_bytes()
+    import psutil
+
+    with suppress(psutil.Error, OSError):
+        command = " ".join(psutil.Process(pid).cmdline())
+        is_process = psutil.pid_exists(pid)  # false for the ID of a thread
         return is_process and any(part in command for part in _SERVERS)
     try:
         os.kill(pid, 0)
@@ -123,6 +125,7 @@ class Fork:
         os.dup2(output, 1)
         os.dup2(output, 2)
         # The caller may wait for the end of any inherited pipe, or hold a lock by flock(1).
+        # psutil lists no pipes.
         last = max(int(entry.name) for entry in Path("/proc/self/fd").iterdir())
         os.closerange(3, self._reporting)
         os.closerange(self._reporting + 1, last + 1)

@@ -3,6 +3,7 @@
 Read from Linux's /proc: the process that has the listening socket also has the Unix sockets by
 which the server's processes talk to each other, and their directory is what `zkd sessions` needs.
 Only the server's own user and root may look into its processes, and only they may ask them.
+psutil gives neither a socket's user, nor all processes that share it, nor a path with blanks.
 """
 
 from __future__ import annotations

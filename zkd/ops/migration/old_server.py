@@ -1,6 +1,7 @@
 """Finds the Apache ZooKeeper server of this host, with its settings and the way it was started.
 
 A running server is read from /proc, so it does not matter which script or unit gave it an option.
+psutil has no control groups and no root directories.
 """
 
 from __future__ import annotations
@@ -9,14 +10,14 @@ import os
 import pwd
 import re
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from zkd.base import syscalls
+import psutil
+
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system.files import open_descriptor
 from zkd.config import Finding, Level
@@ -25,7 +26,6 @@ from zkd.ops.migration import jvm, unit_files
 from zkd.ops.migration.services import (
     ManagedServer,
     command_lines,
-    process_status,
     systemctl,
     unit_properties,
     unit_words,
@@ -36,8 +36,8 @@ FILE_BYTES_MAX: Final = 16 << 20
 """The size limit of a configuration file, a key store or a keytab."""
 PID_NAME: Final = "zookeeper_server.pid"
 _CONFIGS: Final = ("zoo.cfg", "conf/zoo.cfg", "config/zookeeper.properties")
-_SUPERVISORS: Final = ("supervisord", "supervise", "runsv", "s6-supervise", "supervise-daemo")
-"""The process names of the supervisors that restart a server. Linux cuts a name at 15 bytes."""
+_SUPERVISORS: Final = ("supervisord", "supervise", "runsv", "s6-supervise", "supervise-daemon")
+"""The process names of the supervisors that restart a server."""
 _OWN_UNIT: Final = re.compile("zookeeper|zkserver", re.IGNORECASE)
 _SECURITY_FILES: Final = (
     "conf/security/java.security", "lib/security/java.security", "jre/lib/security/java.security",
@@ -55,13 +55,15 @@ printf '%s\\0' ${ZOO_DATADIR_AUTOCREATE_DISABLE:+-Dzookeeper.datadir.autocreate=
 @dataclass(slots=True)
 class OldServer:
     """An Apache ZooKeeper server. `pid` is None if the server is stopped. `unit` has the
-    properties of its systemd unit, if it has one."""
+    properties of its systemd unit, if it has one. `started` is its start in Unix time, rounded up.
+    """
 
     service: ManagedServer
     java: jvm.JavaCommand
     pid: int | None
     findings: list[Finding] = field(default_factory=list)
     unit: dict[str, str] = field(default_factory=dict, repr=False)
+    started: float = 0.0
 
     @property
     def config(self) -> Path | None:
@@ -193,30 +195,34 @@ def _is_java(words: list[str]) -> bool:
 
 
 def _running() -> Iterator[OldServer]:
-    for pid, words in command_lines():
+    for process, words in command_lines():
         if _is_java(words):
             try:
-                if server := _of_process(pid, words):
+                if server := _of_process(process, words):
                     yield server
-            except OSError:  # the process has exited
+            except (OSError, psutil.Error):  # the process has exited
                 continue
             except OperatorError:  # an argument file is gone
                 if {jvm.QUORUM_MAIN, jvm.STANDALONE_MAIN} & set(words):
                     raise
 
 
-def _of_process(pid: int, words: list[str]) -> OldServer | None:
-    process, status = Path(f"/proc/{pid}"), process_status(pid)
-    variables = os.fsdecode((process / "environ").read_bytes()).split("\0")
-    output = (process / "fd/1").readlink()
-    limit = re.search(r"Max open files +\d+ +(\d+)", (process / "limits").read_text())
+def _of_process(process: psutil.Process, words: list[str]) -> OldServer | None:
+    """psutil lacks the groups and the umask, replaces carriage returns in the environment, and
+    reads another user's limits only with a capability that root may lack."""
+    files = Path(f"/proc/{process.pid}")
+    lines = (files / "status").read_text(errors="replace").splitlines()
+    status = {name: text.split() for name, _, text in (line.partition(":") for line in lines)}
+    variables = os.fsdecode((files / "environ").read_bytes()).split("\0")
+    output = (files / "fd/1").readlink()
+    limit = re.search(r"Max open files +\d+ +(\d+)", (files / "limits").read_text())
     service = ManagedServer(
-        uid=int(status["Uid"][1]),
-        gid=int(status["Gid"][1]),
+        uid=process.uids().effective,
+        gid=process.gids().effective,
         groups=list(map(int, status["Groups"])),
         command=words,
         environ=dict(text.split("=", 1) for text in variables if "=" in text[1:]),
-        directory=str((process / "cwd").readlink()),
+        directory=process.cwd(),
         umask=int(status.get("Umask", ["22"])[0], 8),
         open_files=int(limit[1]) if limit else 0,
     )
@@ -228,13 +234,14 @@ def _of_process(pid: int, words: list[str]) -> OldServer | None:
             service.environ,
             lambda name: os.fsdecode(read_file(Path(service.directory, name))),
         )
-    return None if java is None else OldServer(service, java, pid)
+    started = process.create_time() + 2  # psutil has the boot's time only in whole seconds
+    return None if java is None else OldServer(service, java, process.pid, started=started)
 
 
 def _inspect_start(server: OldServer) -> None:
     """Find a running server's unit or PID file, and whatever else would stop or restart with it."""
     assert server.pid is not None
-    if _is_edited(server, _started(server.pid)):
+    if _is_edited(server, server.started):
         what = "the file was changed after the server started, so it may not be in effect"
         mend = "check the plan's settings, or restart Apache ZooKeeper first"
         where = str(server.config)
@@ -247,9 +254,8 @@ def _inspect_start(server: OldServer) -> None:
     if unit := _unit_of(server.pid):
         _take_unit(server, unit)
         return
-    parent = int(process_status(server.pid)["PPid"][0])
-    with suppress(OSError):  # /proc may hide the processes of other users
-        if (name := "".join(process_status(parent)["Name"])) in _SUPERVISORS:
+    with suppress(psutil.Error):  # /proc may hide the processes of other users
+        if (name := psutil.Process(psutil.Process(server.pid).ppid()).name()) in _SUPERVISORS:
             what = f"{name} would restart Apache ZooKeeper"
             mend = f"stop and disable the server in {name}, then run zkd migrate {server.config}"
             server.findings.append(Finding(Level.ERROR, "", what, "", mend, "other_service"))
@@ -266,13 +272,6 @@ def _is_edited(server: OldServer, since: float) -> bool:
         return False
     dynamic_files = server.config.parent.glob(f"{server.config.name}.dynamic.*")
     return all(abs(path.stat().st_mtime - changed) > 1 for path in dynamic_files)
-
-
-def _started(pid: int) -> float:
-    """Return the Unix time of a process's start, rounded up."""
-    ticks = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
-    booted = time.time() - time.clock_gettime(syscalls.CLOCK_BOOTTIME)
-    return booted + ticks / os.sysconf("SC_CLK_TCK") + 1
 
 
 def _unit_of(pid: int) -> dict[str, str]:
@@ -299,11 +298,11 @@ def _take_unit(server: OldServer, unit: dict[str, str]) -> None:
             link = Path("/etc/systemd/system", name)  # `disable` removes a link to the unit's file
             server.service.enable_by = str(link.resolve()) if link.is_symlink() else name
     groups = Path(f"/proc/{server.pid}/cgroup").read_text()
-    for pid, words in command_lines():
+    for process, words in command_lines():
         with suppress(OSError):  # the process has exited
-            is_other = pid != server.pid and _is_java(words)
-            if is_other and Path(f"/proc/{pid}/cgroup").read_text() == groups:
-                what = f"{name} also runs another Java program, as process {pid}"
+            is_other = process.pid != server.pid and _is_java(words)
+            if is_other and Path(f"/proc/{process.pid}/cgroup").read_text() == groups:
+                what = f"{name} also runs another Java program, as process {process.pid}"
                 mend = "give Apache ZooKeeper a unit of its own"
                 server.findings.append(Finding(Level.ERROR, "", what, "", mend, "other_service"))
 

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+import psutil
+
 from zkd.base.errors import OperatorError
 from zkd.base.system.service_user import ServiceUser
 from zkd.ops.local import daemon
@@ -117,11 +119,11 @@ class ManagedServer:
         if not self.command:
             return []
         found = {daemon.server_in(Path(self.pid_file)) or 0}
-        for pid, words in command_lines():
-            with suppress(OSError):  # the process has exited
+        for process, words in command_lines():
+            with suppress(psutil.Error, OSError):  # the process has exited
                 is_same = words[1 - len(self.command) :] == self.command[1:]
-                if is_same and Path(f"/proc/{pid}/cwd").readlink() == Path(self.directory):
-                    found.add(pid)
+                if is_same and Path(process.cwd()) == Path(self.directory):
+                    found.add(process.pid)
         return [pid for pid in found if _owner_of(pid) == self.uid]
 
     def recent_output(self, since: float) -> str:
@@ -137,25 +139,20 @@ class ManagedServer:
 
 
 def _owner_of(pid: int) -> int | None:
-    with suppress(OSError):
-        return int(process_status(pid)["Uid"][1])
+    with suppress(psutil.Error, OSError):
+        return psutil.Process(pid).uids().effective
     return None
 
 
-def process_status(pid: int) -> dict[str, list[str]]:
-    """Return the words of each line of /proc/PID/status. Raises OSError."""
-    lines = Path(f"/proc/{pid}/status").read_text(errors="replace").splitlines()
-    return {name: text.split() for name, _, text in (line.partition(":") for line in lines)}
-
-
-def command_lines() -> Iterator[tuple[int, list[str]]]:
-    """Yield the ID and the command line of each process that this user may inspect. Processes in
-    containers are omitted, because their paths mean other files."""
-    for process in Path("/proc").glob("[0-9]*"):
+def command_lines() -> Iterator[tuple[psutil.Process, list[str]]]:
+    """Yield each process that this user may inspect, with its command line. Processes in containers
+    are omitted, because their paths mean other files. A rollback repeats a command line exactly,
+    and psutil would replace its carriage returns."""
+    for process in psutil.process_iter():
         with suppress(OSError):
-            if (process / "root").samefile("/"):
-                words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
-                yield int(process.name), words[:-1]
+            if Path(f"/proc/{process.pid}/root").samefile("/"):
+                words = os.fsdecode(Path(f"/proc/{process.pid}/cmdline").read_bytes()).split("\0")
+                yield process, words[:-1]
 
 
 def systemctl(*words: str) -> str:

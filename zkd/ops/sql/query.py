@@ -10,7 +10,6 @@ import signal
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any, Final
 
 import apsw
@@ -245,9 +244,10 @@ def _watchdog(message: str) -> Iterator[None]:
 def memory_limit() -> Iterator[None]:
     """Let SQLite fail with apsw.NoMemError when it needs MEMORY_BYTES more than it has now, and
     Python with MemoryError when the process needs PROCESS_BYTES more."""
+    import psutil
+
     before = resource.getrlimit(resource.RLIMIT_DATA)
-    data_pages = int(Path("/proc/self/statm").read_text().split()[5])
-    most = data_pages * resource.getpagesize() + PROCESS_BYTES
+    most = psutil.Process().memory_info().data + PROCESS_BYTES
     if before[0] == resource.RLIM_INFINITY or most < before[0]:
         resource.setrlimit(resource.RLIMIT_DATA, (most, before[1]))
     soft = apsw.soft_heap_limit(-1)

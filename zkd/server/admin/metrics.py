@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import mmap
 import os
 import re
 import threading
@@ -17,6 +16,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
+
+import psutil
 
 from zkd.base.attempts import BACKGROUND
 from zkd.base.escape import printable
@@ -32,7 +33,7 @@ from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.descriptors import open_files_max
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.namespace_writes import OTHER
-from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
+from zkd.telemetry.metrics.registry import Dump, Metrics, merge
 from zkd.telemetry.metrics.render import families, is_by_namespace
 from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, MetricType
 
@@ -104,37 +105,32 @@ class Starts:
 
 
 def supervisor_dump(pid: int) -> Dump:
-    """Memory and CPU of the supervisor, from /proc; nothing if it is gone."""
+    """Memory and CPU of the supervisor; nothing if it is gone."""
     try:
-        resident = resident_bytes(pid)
-        stat = _stat(pid)
-        ticks = int(stat[14]) + int(stat[15])
-    except (OSError, LookupError, ValueError):
+        process = psutil.Process(pid)
+        return {
+            "zkd_process_resident_bytes": {"supervisor": process.memory_info().rss},
+            "zkd_process_cpu_seconds_total": {"supervisor": sum(process.cpu_times()[:2])},
+        }
+    except (psutil.Error, OSError):
         return {}
-    seconds = ticks / os.sysconf("SC_CLK_TCK")
-    return {
-        "zkd_process_resident_bytes": {"supervisor": resident},
-        "zkd_process_cpu_seconds_total": {"supervisor": seconds},
-    }
 
 
-def process_families(dumps: Sequence[Dump], supervisor: int) -> list[MetricFamily]:
+def process_families(dumps: Sequence[Dump], supervisor: int, started: float) -> list[MetricFamily]:
     """Return the `process_*` metrics of Prometheus's client libraries, for the whole server. The
     limit on files applies to each process, so the process with the most open files counts."""
-    stats = [stat for pid in _family(PROC, supervisor) if (stat := _stat(pid))]
-    booted = re.search(r"^btime (\d+)", kernel_text(PROC / "stat"), re.MULTILINE)
-    if not stats or booted is None:
-        return []
-    started = int(booted[1]) + int(stats[0][22]) / os.sysconf("SC_CLK_TCK")
+    sizes = []
+    for pid in _family(PROC, supervisor):
+        with contextlib.suppress(psutil.Error, OSError):  # the process has ended
+            sizes.append(psutil.Process(pid).memory_info())
     cpu_s = sum(sum(dump.get("zkd_process_cpu_seconds_total", {}).values()) for dump in dumps)
     files = max((dump.get("open_file_descriptor_count", 0) for dump in dumps), default=0)
-    virtual, pages = (sum(int(stat[field]) for stat in stats) for field in (23, 24))
     gauges = {
         "start_time_seconds": ("start of the server, in Unix time", started),
         "open_fds": ("open files in the process that has the most", files),
         "max_fds": ("limit on the open files of each process", open_files_max()),
-        "virtual_memory_bytes": ("virtual memory of all processes", virtual),
-        "resident_memory_bytes": ("resident memory of all processes", pages * mmap.PAGESIZE),
+        "virtual_memory_bytes": ("virtual memory of all processes", sum(s.vms for s in sizes)),
+        "resident_memory_bytes": ("resident memory of all processes", sum(s.rss for s in sizes)),
     }
     about = "CPU time of all processes"
     return [
@@ -147,15 +143,10 @@ def process_families(dumps: Sequence[Dump], supervisor: int) -> list[MetricFamil
 
 
 def _family(proc: Path, supervisor: int) -> list[int]:
-    """Return the PIDs of the supervisor and its children."""
+    """Return the PIDs of the supervisor and its children. psutil would read all processes of the
+    machine, and needs /proc/stat, which the systemd units hide."""
     children = kernel_text(proc / f"{supervisor}/task/{supervisor}/children")
     return [supervisor, *map(int, children.split())]
-
-
-def _stat(pid: int) -> dict[int, str]:
-    """Return the fields after a process's name by their numbers in proc_pid_stat(5); none if the
-    process is gone."""
-    return dict(enumerate(kernel_text(PROC / f"{pid}/stat").rpartition(")")[2].split(), 3))
 
 
 def as_families(
@@ -308,7 +299,8 @@ class MemoryWatch:
             self._swap_warning = SWAPPED_BYTES
 
     def _swap_bytes(self) -> int | None:
-        """The swap of the supervisor and its children; None if the kernel reports none."""
+        """The swap of the supervisor and its children; None if the kernel reports none. psutil
+        would have the kernel walk all pages of each process."""
         kilobytes: list[bytes] = []
         for pid in _family(self._proc, self._supervisor):
             with contextlib.suppress(OSError):

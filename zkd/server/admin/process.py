@@ -336,9 +336,8 @@ class Admin:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)
         others = observers.metrics() if (observers := self.observers) is not None else []
-        found = as_families(
-            dumps, len(answers.missing), [*process_families(dumps, os.getppid()), *others]
-        )
+        usual = process_families(dumps, os.getppid(), self.child.server_started)
+        found = as_families(dumps, len(answers.missing), [*usual, *others])
         answering = [name for name in self.views.frontends.names if name in answers.by_name]
         return with_hidden_namespaces(found, partial(self.views.frontends.listed, answering[:1]))
 

@@ -119,6 +119,7 @@ class Supervisor:
         )
         self._stacks = StackLogger(self.workers, self.log)
         self.announced = False
+        self._started = time.time()
         self.next_launch = int(time.time() * 1000)
         self.deaths = 0
         self.began = time.monotonic()
@@ -259,6 +260,7 @@ class Supervisor:
             events=self._events,
             index=worker.index,
             served=self.announced,
+            server_started=self._started,
             hung_plugins=worker.hung_plugins,
         )
         child.reload_refused = self._reloader.refused

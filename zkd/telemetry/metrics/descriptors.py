@@ -39,7 +39,8 @@ def open_files_max() -> int:
 
 
 def open_files() -> int:
-    """How many descriptors this process has open. (Linux 6.2 and later have the number at hand.)"""
+    """How many descriptors this process has open. Linux 6.2 and later have the number at hand,
+    whereas psutil would list them all."""
     folder = Path("/proc/self/fd")
     return folder.stat().st_size or sum(1 for _ in folder.iterdir())
 

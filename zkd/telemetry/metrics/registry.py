@@ -206,7 +206,8 @@ def _add_sizes(one: Any, other: Any) -> tuple[int, int, int]:
 
 
 def resident_bytes(pid: int | str = "self") -> int:
-    """Return the resident memory of a process, by default of this one. Raises OSError."""
+    """Return the resident memory of a process, by default of this one. Raises OSError. Every
+    process calls this function, and psutil would add more than 1 MB to each."""
     with open(f"/proc/{pid}/statm", "rb") as statm:
         return int(statm.read().split()[1]) * resource.getpagesize()
 
