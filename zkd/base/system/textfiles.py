@@ -1,7 +1,8 @@
 """The reader of files that people write: configurations, users, passwords, certificates.
 
 Editors and shells on Windows add a byte order mark, end lines with CRLF, or save as UTF-16. Such a
-file is read like its equivalent in plain UTF-8.
+file is read like its equivalent in plain UTF-8. `detect_encoding` tells UTF-8, UTF-16 and UTF-32
+apart by the first four bytes. Statistical detectors misread short files.
 """
 
 from __future__ import annotations
@@ -10,41 +11,21 @@ import codecs
 import itertools
 import re
 from collections.abc import Iterable, Iterator
+from json import detect_encoding
 from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 
-_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-_UTF_8: Final = "utf-8-sig"
 _LINE_END: Final = re.compile(r"\r\n?")
-
-
-def encoding_of(start: bytes) -> str:
-    """The codec for a file that begins with these bytes. The codec skips a byte order mark."""
-    for mark, encoding in _MARKS:
-        if start.startswith(mark):
-            return encoding
-    # UTF-16 without a mark: every other byte of ASCII text is zero.
-    even, odd = start[0:4:2], start[1:4:2]
-    if odd and all(even) and not any(odd):
-        return "utf-16-le"
-    if odd and all(odd) and not any(even):
-        return "utf-16-be"
-    return _UTF_8
 
 
 def decode(data: bytes) -> str:
     """The text of a file, with its own line ends. This function never fails: it reads invalid
     bytes as ISO-8859-1, which is the encoding of Java's properties files."""
     try:
-        return data.decode(encoding_of(data))
+        return data.decode(detect_encoding(data))
     except UnicodeDecodeError:
         return data.removeprefix(codecs.BOM_UTF8).decode("iso-8859-1")
 
@@ -52,15 +33,18 @@ def decode(data: bytes) -> str:
 def text_of(data: bytes, what: str, where: str) -> str:
     """The text of a file, with LF at the end of lines. `what` and `where` name it in errors.
 
-    Raises OperatorError for invalid bytes, because a guessed code page would change a password.
+    Raises OperatorError unless the encoding is certain, because a guess would change a password.
     """
-    encoding = encoding_of(data)
+    encoding = _certain_encoding(data, what, where)
     try:
-        return _LINE_END.sub("\n", data.decode(encoding))
+        text = data.decode(encoding)
     except UnicodeDecodeError as error:
         before = error.object[: error.start].decode(error.encoding, "replace")
         line = _LINE_END.sub("\n", before).count("\n") + 1
-        raise _invalid(what, f"{where}:{line}", encoding) from None
+        raise _invalid(f"{what} is not {_name(encoding)}", f"{where}:{line}") from None
+    if "\0" in text:
+        raise _invalid(f"{what} is not text: it contains a zero byte", where)
+    return _LINE_END.sub("\n", text)
 
 
 def read(path: Path, what: str = "the file", mend: str = "") -> str:
@@ -114,8 +98,8 @@ def lines(file: Iterable[bytes], where: str) -> Iterator[bytes]:
     start = b""
     while len(start) < len(codecs.BOM_UTF32) and (piece := next(pieces, b"")):
         start += piece
-    encoding = encoding_of(start)
-    if encoding == _UTF_8:
+    encoding = _certain_encoding(start, "the file", where)
+    if encoding.startswith("utf-8"):
         pieces = itertools.chain([start.removeprefix(codecs.BOM_UTF8)], pieces)
     else:
         pieces = map(str.encode, codecs.iterdecode(itertools.chain([start], pieces), encoding))
@@ -125,12 +109,21 @@ def lines(file: Iterable[bytes], where: str) -> Iterator[bytes]:
             whole, end, rest = (rest + piece).rpartition(b"\n")
             yield from (whole + end).splitlines()
     except UnicodeError:
-        raise _invalid("the file", where, encoding) from None
+        raise _invalid(f"the file is not {_name(encoding)}", where) from None
     yield from rest.splitlines()
 
 
-def _invalid(what: str, where: str, encoding: str) -> OperatorError:
-    name = "UTF-8" if encoding == _UTF_8 else encoding[:6].upper()
-    return OperatorError(
-        f"{what} is not {name}", where, "save the file as UTF-8", code="wrong_encoding"
-    )
+def _certain_encoding(data: bytes, what: str, where: str) -> str:
+    """Without a byte order mark, only a start in ASCII proves the order of the bytes."""
+    encoding = detect_encoding(data)
+    if encoding.endswith(("-le", "-be")) and not data[:4].decode(encoding, "replace").isascii():
+        raise _invalid(f"{what} may be {_name(encoding)}, but has no byte order mark", where)
+    return encoding
+
+
+def _name(encoding: str) -> str:
+    return encoding[:6].rstrip("-").upper()
+
+
+def _invalid(what: str, where: str) -> OperatorError:
+    return OperatorError(what, where, "save the file as UTF-8", code="wrong_encoding")

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.base.system import textfiles
 from zkd.config import Config
 from zkd.storage.files import LOG_NAME, TREES, find_log
 from zkd.storage.treefile.stored_settings import log_dir_of
@@ -28,7 +28,7 @@ def is_binary(path: Path) -> bool:
 def _text_in(path: Path) -> str | None:
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
-    text = head.decode(textfiles.encoding_of(head), "replace")
+    text = head.decode(json.detect_encoding(head), "replace")
     return None if "\0" in text else text
 
 

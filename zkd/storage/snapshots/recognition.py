@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import zlib
 from dataclasses import dataclass
@@ -10,7 +11,6 @@ from struct import Struct
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.base.system import textfiles
 from zkd.storage.apache.log_file import LOG_MAGIC
 from zkd.storage.apache.snappy import HEADER_BYTES as SNAPPY_HEADER_BYTES
 from zkd.storage.apache.snappy import MAGIC as SNAPPY_MAGIC
@@ -160,7 +160,7 @@ def _resembles(content: bytes) -> tuple[str, str]:
 
 
 def _resembles_text(content: bytes) -> tuple[str, str]:
-    text = content.decode(textfiles.encoding_of(content), "replace").strip()
+    text = content.decode(json.detect_encoding(content), "replace").strip()
     start = text[:1024].lower()
     if "content-disposition: form-data" in start:
         return (

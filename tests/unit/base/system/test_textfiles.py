@@ -64,6 +64,21 @@ def test_a_code_page_is_not_guessed_for_a_password(tmp_path):
         textfiles.password(tmp_path / "file")
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("text", ["一x", "Āa\n", "пароль\n", "上上\n"])
+def test_utf_16_without_a_mark_is_not_guessed_for_a_password(tmp_path, text, encoding):
+    (tmp_path / "file").write_bytes(text.encode(encoding))
+    with raises("wrong_encoding", tmp_path / "file"):
+        textfiles.password(tmp_path / "file")
+
+
+@pytest.mark.parametrize("text", ["1", "1\n", "+AGE-\n", "§db", "GIF89a\n", "# coding: koi8-r\né"])
+def test_a_short_file_is_not_misread(text):
+    """Statistical detectors take these for other encodings, or for binary data."""
+    for encoding in ("utf-8", "iso-8859-1", "utf-16", "utf-16-le", "utf-16-be"):
+        assert textfiles.decode(text.encode(encoding)) == text
+
+
 def test_a_jaas_file(saved):
     assert jaas.read(saved(JAAS)) == jaas.parse(JAAS, "")
 
