@@ -225,7 +225,8 @@ def confused_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterato
             f"several CAs are named {subjects(namesakes[:1])}, and with this build of Python zkd "
             "tries only one of them for a certificate that has no authority key identifier"
         )
-        mend = "issue certificates with that extension, or use your distribution's Python"
+        tested = ", ".join(issuers.TESTED_PYTHONS)
+        mend = f"issue certificates with that extension, or use a distribution's Python {tested}"
         yield TlsFinding(False, what, str(path), mend, code="untrusted")
 
 

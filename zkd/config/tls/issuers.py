@@ -12,10 +12,14 @@ from __future__ import annotations
 import _ssl
 import ctypes
 import ssl
+import sys
 from ctypes import c_char_p, c_int, c_void_p
 from functools import cache
 from typing import Any, Final
 
+TESTED_PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
+"""The versions of CPython on which tests/project/installs/test_issuers.py runs this module. Another
+build may have another layout of its objects, and a wrong address would crash the process."""
 _CheckIssued: Final = ctypes.CFUNCTYPE(c_int, c_void_p, c_void_p, c_void_p)
 """X509_STORE_CTX_check_issued_fn. Its arguments are a verification, a certificate and a CA."""
 _SIGNATURES: Final[dict[str, tuple[Any, ...]]] = {
@@ -47,7 +51,7 @@ def distinguish_namesakes(context: ssl.SSLContext) -> None:
 
 
 def can_distinguish() -> bool:
-    """Return whether this Python gives access to its OpenSSL."""
+    """Return whether this Python is tested, and gives access to its OpenSSL."""
     return _library() is not None
 
 
@@ -61,7 +65,11 @@ def _may_have_namesakes(context: ssl.SSLContext) -> bool:
 
 @cache
 def _library() -> ctypes.PyDLL | None:
-    """Return the OpenSSL of the ssl module; None if Python has linked it with hidden symbols."""
+    """Return the OpenSSL of the ssl module; None if this Python is not tested, or has linked it
+    with hidden symbols."""
+    version = f"{sys.version_info.major}.{sys.version_info.minor}{sys.abiflags}"
+    if sys.implementation.name != "cpython" or version not in TESTED_PYTHONS:
+        return None
     try:
         library = ctypes.PyDLL(getattr(_ssl, "__file__", None))
         for name, (result, *arguments) in _SIGNATURES.items():

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import socket
 import ssl
+import sys
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
@@ -23,6 +25,7 @@ from tests.harness.certificates import (
 )
 from tests.harness.errors import raises
 from zkd import config
+from zkd.config.tls import issuers
 from zkd.config.tls.authority import now
 from zkd.config.tls.contexts import Set, Stores, server_context
 from zkd.config.tls.examine import examine, share_a_ca
@@ -96,8 +99,13 @@ def test_each_trusted_ca_of_one_name_admits_its_peers(tmp_path: Path, side: Side
         side(trusted, stranger)
 
 
-def test_the_check_warns_if_python_cannot_distinguish_cas_of_one_name(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("abiflags", "t"), ("version_info", SimpleNamespace(major=3, minor=99)),
+     ("implementation", SimpleNamespace(name="pypy"))],
+)  # fmt: skip
+def test_an_untested_python_does_not_distinguish_cas_of_one_name_and_the_check_warns(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: object
 ) -> None:
     trusted, (own, *_) = namesakes(tmp_path)
 
@@ -106,7 +114,8 @@ def test_the_check_warns_if_python_cannot_distinguish_cas_of_one_name(
         return [one.what for one in found if one.code == "untrusted"]
 
     assert warnings() == []
-    monkeypatch.setattr("zkd.config.tls.issuers._library", lambda: None)
+    monkeypatch.setattr(issuers, "sys", SimpleNamespace(**vars(sys) | {name: value}))
+    monkeypatch.setattr(issuers, "_library", issuers._library.__wrapped__)
     (what,) = warnings()
     assert "CN=Test CA" in what
 
