@@ -101,6 +101,8 @@ SLOW_STORES = {
     # The backup collects a segment, and holds up to two copies while it sends the segment.
     ("backup", "anonymous_mb"): 3 * (SEGMENT_BYTES >> 20),
     ("backup", "pss_mb"): 3 * (SEGMENT_BYTES >> 20),
+    # After equal tasks, the arenas of 1 MiB that Python keeps differ by two.
+    ("admin", "anonymous_mb"): 3,
     # From Python 3.12 on, a pool slowly starts all its threads. The load uses two login schemes.
     ("frontend", "threads"): 2 * LOGINS_MAX,
 }

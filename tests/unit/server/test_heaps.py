@@ -10,11 +10,8 @@ pytestmark = pytest.mark.system
 MEASURED = """
 from pathlib import Path
 
-def anonymous_kb():
-    return int(Path("/proc/self/smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
-
 def anonymous_mb():
-    return anonymous_kb() >> 10
+    return int(Path("/proc/self/smaps_rollup").read_text().split("Anonymous:")[1].split()[0]) >> 10
 
 def leave_a_hole(blocks):
     task = [b"x" * size for size in [4000] * blocks]
@@ -39,49 +36,18 @@ for _ in range(6):
 all_done.wait()
 print(anonymous_mb() - before)
 """
-SMALL_OBJECTS = """
-import gc, random, sys
-from zkd.base.system.heap import keep_objects_in_heap, return_free_memory
+CACHED_NAMES = """
+import json, sys
+from zkd.base.system.heap import free_scattered_objects
 
-earlier = [bytearray(size) for size in range(2000)]
-if "heap" in sys.argv[1]:
-    keep_objects_in_heap()
-for block in earlier:
-    block += b"grown"
-assert all(block == bytes(size) + b"grown" for size, block in enumerate(earlier))
-del earlier
-return_free_memory()
-before = anonymous_mb()
-task = [(str(number), number * 1000) for number in range(100_000)]
-kept = task[::4000]
-random.Random(1).shuffle(task)
-del task
-if "collect" in sys.argv[1]:
-    gc.collect()
-return_free_memory()
-print(anonymous_mb() - before)
-"""
-MANY_TASKS = """
-import json, random, sys
-from zkd.base.system.heap import free_scattered_objects, keep_objects_in_heap, return_free_memory
-from zkd.server.admin.console.samples import FIELDS, MINUTE_MS, SampleStore
-
-keep_objects_in_heap()
-store, numbers = SampleStore(), random.Random(1)
-for minute in range(120):
-    task = [(str(number), number * 1000) for number in range(20_000)]
-    numbers.shuffle(task)
-    del task[10_000:]
-    if sys.argv[1] == "samples":
-        store.record(minute * MINUTE_MS, {name: numbers.random() for name in FIELDS})
-    else:
-        decoders = [json.JSONDecoder() for _ in range(10)]  # each looks up names that it has made
-        del decoders
-    del task
-    free_scattered_objects()
-    return_free_memory()
-    if minute in (1, 119):
-        print(anonymous_kb())
+free_scattered_objects()
+before = sys.getallocatedblocks()
+for _ in range(5000):
+    json.JSONDecoder()  # each looks up names that it has made
+    cycle = []
+    cycle.append(cycle)
+free_scattered_objects()
+print(sys.getallocatedblocks() - before)
 """
 MAIN_LOOP = """
 import socket, sys
@@ -142,28 +108,14 @@ def test_threads_reuse_what_other_threads_have_freed() -> None:
     assert printed_by(THREADS, "shared")[0] < 16 < 32 < printed_by(THREADS, "default")[0]
 
 
-def test_a_few_lasting_objects_do_not_keep_the_memory_of_a_task() -> None:
-    both, heap, collected = (
-        printed_by(SMALL_OBJECTS, rules)[0] for rules in ("heap, collect", "heap", "collect")
-    )
-    assert both < 3 < min(heap, collected)
-
-
-@pytest.mark.parametrize("remains", ["samples", "names"])
-def test_the_remains_of_many_tasks_hold_no_pages(remains: str) -> None:
-    before_kb, after_kb = printed_by(MANY_TASKS, remains)
-    assert after_kb - before_kb < 400
+def test_no_small_objects_of_finished_tasks_remain() -> None:
+    assert printed_by(CACHED_NAMES)[0] < 50
 
 
 def test_large_blocks_are_reused_only_within_a_task() -> None:
     """Each page of a block that comes from the kernel costs a page fault."""
     faults_within, faults_after = printed_by(LARGE_BLOCKS, 500_000)
     assert faults_within < 500 < 5000 < faults_after
-
-
-def test_debugging_hooks_keep_their_allocator(monkeypatch) -> None:
-    monkeypatch.setenv("PYTHONMALLOC", "debug")
-    assert printed_by(SMALL_OBJECTS, "heap, collect")[0] > 3
 
 
 def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:

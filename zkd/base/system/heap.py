@@ -14,14 +14,7 @@ MAPPED_BYTES = 4 << 20
 """The size above which a freed block is returned to the system at once."""
 UNKEPT_BYTES = 128 << 10
 """The same limit for a process that keeps nothing. It is the value with which glibc begins."""
-PYMEM_DOMAIN_RAW, PYMEM_DOMAIN_MEM, PYMEM_DOMAIN_OBJ = range(3)
 _LIBC = ctypes.CDLL(None)
-
-
-class _Allocator(ctypes.Structure):
-    """PyMemAllocatorEx of Python's C API."""
-
-    _fields_ = [(name, ctypes.c_void_p) for name in ("ctx", "malloc", "calloc", "realloc", "free")]
 
 
 class _HeapFigures(ctypes.Structure):
@@ -65,31 +58,9 @@ def share_one_heap() -> None:
     _call("mallopt", M_ARENA_MAX, 1)
 
 
-def keep_objects_in_heap() -> None:
-    """Take Python's small objects from the heap, whose free pages can be returned.
-
-    Python's own allocator returns only whole arenas of 1 MiB, so one object that outlasts a large
-    task keeps the task's memory. PYTHONMALLOC=malloc would avoid that, but a forked process cannot
-    set it. That allocator still frees all objects: it passes a foreign block to the C library.
-    """
-    api = ctypes.PyDLL(None)
-    name = getattr(api, "_PyMem_GetCurrentAllocatorName", None)
-    if name is None:
-        return
-    name.restype = ctypes.c_char_p
-    if name() != b"pymalloc":  # debugging hooks and mimalloc cannot free a foreign block
-        return
-    raw, mixed = _Allocator(), _Allocator()
-    api.PyMem_GetAllocator(PYMEM_DOMAIN_RAW, ctypes.byref(raw))
-    api.PyMem_GetAllocator(PYMEM_DOMAIN_OBJ, ctypes.byref(mixed))
-    mixed.malloc, mixed.calloc = raw.malloc, raw.calloc
-    for domain in (PYMEM_DOMAIN_MEM, PYMEM_DOMAIN_OBJ):
-        api.PyMem_SetAllocator(domain, ctypes.byref(mixed))
-
-
 def free_scattered_objects() -> None:
     """Free what Python keeps of finished tasks: garbage cycles, its lists of free objects, and the
-    names in its cache of attribute lookups. Each of these objects can hold a page of the heap."""
+    names in its cache of attribute lookups. Each of these objects can hold an arena of 1 MiB."""
     clear_caches = getattr(sys, "_clear_internal_caches", None)  # since Python 3.13
     (clear_caches or sys._clear_type_cache)()
     gc.collect()

@@ -26,12 +26,7 @@ from zkd.base import failpoints, installation, syscalls
 from zkd.base.attempts import cause_of
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
-from zkd.base.system.heap import (
-    keep_freed_memory,
-    keep_no_large_blocks,
-    keep_objects_in_heap,
-    share_one_heap,
-)
+from zkd.base.system.heap import keep_freed_memory, keep_no_large_blocks, share_one_heap
 from zkd.base.system.network import SocketAddress
 from zkd.base.system.ownership import give_to_owner
 from zkd.base.system.parent import SupervisorGone, die_with_parent
@@ -270,7 +265,6 @@ class Supervisor:
         if worker.kind == "admin":
             share_one_heap()
             keep_no_large_blocks()
-            keep_objects_in_heap()
         else:
             quiet_collector()
             keep_freed_memory()
