@@ -21,6 +21,8 @@ from pathlib import Path
 from subprocess import Popen
 from typing import Self
 
+import psutil
+
 from tests.harness.waiting import until
 from zkd.testing.throwaway import Server
 
@@ -62,16 +64,9 @@ def processes(root: int) -> dict[str, int]:
     named = {"supervisor": root}
     for pid in descendants(root):
         name = name_of(pid)
-        if name is not None and _state(pid) != "Z":
+        if name is not None and lives(pid):
             named[name] = pid
     return named
-
-
-def _state(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (OSError, IndexError):
-        return "Z"
 
 
 def _threads(pid: int) -> set[str]:
@@ -135,18 +130,11 @@ def kill_tree(root: int) -> None:
 
 def holder(client_port: int, server_port: int, pids: Iterable[int]) -> int | None:
     """Which of `pids` holds the server's end of the loopback connection from `client_port`."""
-    inode = None
-    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
-        fields = line.split()
-        local, remote = (int(fields[i].rpartition(":")[2], 16) for i in (1, 2))
-        if (local, remote) == (server_port, client_port):
-            inode = fields[9]
-    for pid in pids if inode not in (None, "0") else ():
-        with contextlib.suppress(OSError):
-            for fd in Path(f"/proc/{pid}/fd").iterdir():
-                with contextlib.suppress(OSError):
-                    if str(fd.readlink()) == f"socket:[{inode}]":
-                        return pid
+    for pid in pids:
+        with suppress(psutil.Error, OSError):
+            for one in psutil.Process(pid).net_connections("tcp4"):
+                if one.raddr and (one.laddr.port, one.raddr.port) == (server_port, client_port):
+                    return pid
     return None
 
 
@@ -183,7 +171,10 @@ def title(pid: int) -> str:
 
 def lives(pid: int) -> bool:
     """Whether a process is there and is no zombie."""
-    return _state(pid) != "Z"
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except (psutil.Error, OSError):
+        return False
 
 
 _CGROUPS = Path("/sys/fs/cgroup")
@@ -342,21 +333,12 @@ def pss_bytes(pids: Iterable[int]) -> int:
     """Proportional set size of processes together."""
     total = 0
     for pid in pids:
-        with suppress(OSError):
-            lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-            total += sum(int(line.split()[1]) for line in lines if line[:4] == "Pss:")
-    return total * 1024
+        with suppress(psutil.Error, OSError):
+            total += psutil.Process(pid).memory_full_info().pss
+    return total
 
 
 def frontend_bytes(server: Server) -> int:
     """Resident bytes of all front-ends."""
-    total = 0
-    for name, pid in server.pids().items():
-        if name.startswith("frontend"):
-            line = next(
-                line
-                for line in Path(f"/proc/{pid}/status").read_text().splitlines()
-                if line.startswith("VmRSS:")
-            )
-            total += int(line.split()[1]) * 1024
-    return total
+    pids = [pid for name, pid in server.pids().items() if name.startswith("frontend")]
+    return sum(psutil.Process(pid).memory_info().rss for pid in pids)

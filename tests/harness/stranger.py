@@ -24,6 +24,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
+import psutil
+
 from tests.harness import plants, wire
 from tests.harness.plants import Login, Session
 from tests.harness.process_tree import descendants
@@ -36,7 +38,6 @@ from zkd.server.admin.web.routes import routes
 from zkd.telemetry.status.four_letter_words import WORDS
 from zkd.testing.ports import HOST
 
-LISTEN = "0A"
 SILENT_S = 2.0
 """A port that says nothing for this long does not speak the protocol."""
 QUIET_S = 0.5
@@ -50,15 +51,11 @@ _hosts = itertools.count(2)
 
 def listening_ports(roots: Iterable[int]) -> list[int]:
     """The TCP ports on which these processes and their descendants listen."""
-    sockets = set()
+    sockets = []
     for pid in (pid for root in roots for pid in (root, *descendants(root))):
-        for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
-            with suppress(OSError):
-                sockets.add(str(descriptor.readlink()))
-    tables = [table for name in ("tcp", "tcp6") if (table := Path("/proc/net", name)).exists()]
-    rows = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
-    ours = [row for row in rows if row[3] == LISTEN and f"socket:[{row[9]}]" in sockets]
-    return sorted({int(row[1].rpartition(":")[2], 16) for row in ours})
+        with suppress(psutil.NoSuchProcess, OSError):
+            sockets += psutil.Process(pid).net_connections("tcp")
+    return sorted({one.laddr.port for one in sockets if one.status == psutil.CONN_LISTEN})
 
 
 def new_address() -> str:

@@ -18,6 +18,7 @@ from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
+from tests.harness.stranger import listening_ports
 from tests.harness.waiting import quickest, until
 from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts
@@ -141,15 +142,7 @@ def test_a_process_that_does_not_answer_counts_with_its_last_word(scraped: Scrap
 def test_by_default_it_listens_nowhere(zookeeper: Server) -> None:
     zookeeper.client().create("/a")
     until(lambda: "plugins.loaded" in zookeeper.log.read_text())
-    admin = zookeeper.pids()["admin"]
-    links = []
-    for link in Path(f"/proc/{admin}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # closed since
-            links.append(str(link.readlink()))
-    inodes = {link[8:-1] for link in links if link.startswith("socket:[")}
-    tables = Path("/proc/net/tcp").read_text() + Path("/proc/net/tcp6").read_text()
-    listening = {row.split()[9] for row in tables.splitlines()[1:] if row.split()[3] == "0A"}
-    assert inodes & listening == set()
+    assert listening_ports([zookeeper.pids()["admin"]]) == []
 
 
 def test_its_death_is_nobodys_business(plugins: PluginFolder, tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.process_tree import lives
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import NOT_ALLOWED, SRVR, answering
@@ -18,13 +19,6 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.ensemble import rolling
 from zkd.ops.ensemble.rolling import StopWatch, failure_of
-
-
-def runs(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 def test_a_background_process_is_not_awaited_and_can_still_write(tmp_path: Path) -> None:
@@ -41,7 +35,7 @@ def test_a_command_that_hangs_is_terminated_with_its_children(tmp_path: Path) ->
     failure = failure_of(f"echo connecting; sleep 600 & echo $! > {tmp_path}/pid; wait", 1.5)
     assert all(term in failure for term in ("terminated", " 1.5 s", "--command-timeout"))
     assert failure.endswith("\n  connecting")
-    until(lambda: not runs(int((tmp_path / "pid").read_text())))
+    until(lambda: not lives(int((tmp_path / "pid").read_text())))
 
 
 def test_a_failure_shows_the_end_of_the_output() -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import apsw
+import psutil
 import pytest
 from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutError
 from kazoo.handlers.threading import KazooTimeoutError
@@ -115,8 +116,7 @@ def storage_gone(server: Server) -> bool:
 
 
 def cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return sum(psutil.Process(pid).cpu_times()[:2])
 
 
 def test_storage_that_cannot_start_again_is_waited_for_while_reads_go_on(folder: Path) -> None:

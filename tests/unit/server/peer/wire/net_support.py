@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import contextlib
 import socket
 import threading
 import time
@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, TypeVar
 
+import psutil
 import uvloop
 
 from tests.harness.servers import free_port
@@ -149,13 +150,8 @@ def contents(folder: Path) -> tuple[Any, ...]:
 def children() -> list[str]:
     """Snapshot children of this process that run still (servers of other tests are not meant)."""
     found = []
-    for folder in Path("/proc").iterdir():
-        try:
-            stat = (folder / "stat").read_text().rpartition(")")[2].split()
-            command = (folder / "cmdline").read_bytes().decode()
-        except (OSError, ValueError):
-            continue
-        ours = folder.name.isdigit() and int(stat[1]) == os.getpid()
-        if ours and MODULE in command:
-            found.append(command)
+    for child in psutil.Process().children():
+        with contextlib.suppress(psutil.Error, OSError):
+            if MODULE in (command := " ".join(child.cmdline())):
+                found.append(command)
     return found
