@@ -69,7 +69,7 @@ def test_a_process_that_hangs_outside_of_python_has_a_stack_too() -> None:
             until(lambda: re.match(innermost, stacks.of(pid)))  # the child needs a turn on a core
         os.kill(pid, signal.SIGSTOP)
         os.waitpid(pid, os.WUNTRACED)
-        assert re.fullmatch(r"unknown: .*state T", stacks.of(pid))
+        assert re.fullmatch(r"unknown: .*state stopped", stacks.of(pid))
     finally:
         os.kill(pid, signal.SIGKILL)
         os.waitpid(pid, 0)
