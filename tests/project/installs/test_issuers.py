@@ -37,6 +37,7 @@ print(*(admits(client, peer) for peer in peers))
 """
 
 
+@pytest.mark.needs("index")
 @pytest.mark.parametrize("version", issuers.TESTED_PYTHONS)
 def test_each_trusted_ca_of_one_name_admits_its_peers(tmp_path: Path, version: str) -> None:
     create = ["micromamba", "create", "-qy", "-c", "conda-forge", "-p", tmp_path / "python"]

@@ -55,6 +55,7 @@ def test_a_started_service_serves_and_says_so(booted: Machine, zkd: str) -> None
     assert [line["PRIORITY"] for line in ready] == ["6"]
 
 
+@pytest.mark.needs("curl")
 def test_a_service_without_proc_stat_has_the_process_metrics(booted: Machine) -> None:
     lines = "clientPort=2190", "admin.enableServer=false", "metricsProvider.className=prometheus"
     began = time.time()
