@@ -8,13 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.zab import inputs as i
 from zkd.zab.leading.leader import Leader
-
-if TYPE_CHECKING:
-    from zkd.zab.peer import QuorumPeer
+from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
 """A timer this late shows that this process stalled, so sockets are read before any timeout."""

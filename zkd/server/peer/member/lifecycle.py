@@ -13,15 +13,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.attempts import Attempts
+from zkd.base.bus.messages import FailedMessage, OpenedMessage
+from zkd.config import Config
 from zkd.server.peer.member import settings
 from zkd.server.peer.member.clients.local_clients import LocalClients
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.coordination.succession import Succession
+from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.health import extent
 from zkd.server.peer.member.health.blockers import DiskStall, ElectionLog, EpochConflict
 from zkd.server.peer.member.health.divergence import Divergence
+from zkd.server.peer.member.metrics import MemberMetrics
+from zkd.server.peer.member.network.network import Network
+from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.server.peer.member.persistence.disk import Disk, LogHistory
 from zkd.server.peer.member.persistence.identity_file import IdentityFile
 from zkd.server.peer.member.persistence.progress_file import ProgressFile
@@ -30,6 +39,7 @@ from zkd.server.peer.member.roles.leader import LeaderRole
 from zkd.server.peer.member.roles.learner import LearnerRole
 from zkd.server.peer.member.roles.read_only import ReadOnlyRole
 from zkd.server.peer.member.roles.resumption import Confirmations
+from zkd.server.peer.parts import Parts
 from zkd.server.peer.storage_link import RETRY_S
 from zkd.storage.errors import LogCorrupt, RowDamaged
 from zkd.storage.repair.agreement import MEND_INCOMPLETE
@@ -39,18 +49,6 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.learning.freshness import Freshness
 from zkd.zab.peer import QuorumPeer
-
-if TYPE_CHECKING:
-    from zkd.base.bus.messages import FailedMessage, OpenedMessage
-    from zkd.config import Config
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.coordination.leader_move import LeaderMove
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.network.network import Network
-    from zkd.server.peer.member.persistence.configurations import Configurations
-    from zkd.server.peer.parts import Parts
 
 ORACLE_EVERY_S: Final = 0.5
 """The interval at which the file of `oraclePath` is read."""

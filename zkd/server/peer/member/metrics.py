@@ -9,20 +9,18 @@ import time
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, ZXID
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.base.jute.txn import time_of
 from zkd.storage.txnlog.log import count_between
+from zkd.telemetry.metrics.instruments import Sizes, Summary
+from zkd.telemetry.metrics.moments import Marks
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import TXN_ZXID
-
-if TYPE_CHECKING:
-    from zkd.telemetry.metrics.instruments import Sizes, Summary
-    from zkd.telemetry.metrics.moments import Marks
-    from zkd.telemetry.metrics.registry import Metrics
 
 TIMED_MAX: Final = 1024
 """The maximum number of uncommitted batches whose latency is being timed."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import uvloop
 
@@ -13,6 +13,7 @@ from zkd.base.bus import messages as bus
 from zkd.base.bus.messages import RequestsMessage, decode
 from zkd.base.bus.queries import AskMembers, unpack
 from zkd.base.system.parent import SupervisorGone
+from zkd.server.child import Child
 from zkd.server.peer.gathering import gather
 from zkd.server.peer.member.clients.pacing import FULL_BATCH
 from zkd.server.peer.member.clients.service import ClientService
@@ -34,13 +35,10 @@ from zkd.server.peer.member.roles.leader import LeaderRole
 from zkd.server.peer.member.roles.learner import LearnerRole
 from zkd.server.peer.member.roles.resumption import SessionResumption
 from zkd.server.peer.parts import Parts
+from zkd.server.peer.validator import Validator
 from zkd.server.peer.wire.sockets import is_from_canceled_handshake
 from zkd.telemetry import logs
 from zkd.zab import outputs as o
-
-if TYPE_CHECKING:
-    from zkd.server.child import Child
-    from zkd.server.peer.validator import Validator
 
 MESSAGES_MAX: Final = 64
 """The maximum number of bus messages that are handled before other sockets are read."""

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import NEW_SESSION, REATTACH, CloseConnMessage
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.telemetry.logs import Log
 from zkd.zab.sessions.local_sessions import UpgradeDecision
-
-if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.telemetry.logs import Log
 
 UPGRADE: Final = -40
 """The internal opcode that makes a local session global. Its payload is the timeout in ms."""

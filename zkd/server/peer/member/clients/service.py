@@ -11,31 +11,28 @@ their connections get every transaction with the next BEGIN. An ended role's req
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base import budget, failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
 from zkd.base.pieces import Encoded
+from zkd.config import Config
 from zkd.config.derived import election_wait_s, in_progress_bytes, staleness_s
 from zkd.config.servers import OBSERVER
+from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.member.clients.pacing import Pacing
 from zkd.server.peer.member.clients.replayed import ReplayedTxns
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.role import NOBODY, PeerRole
 from zkd.server.peer.sessions import FrontEndLink
-from zkd.server.peer.storage_link import HeldTxns
+from zkd.server.peer.storage_link import HeldTxns, StorageLink
+from zkd.server.peer.validator import Validator
+from zkd.tree.state import Applied
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.storage_link import StorageLink
-    from zkd.server.peer.validator import Validator
-    from zkd.tree.state import Applied
-    from zkd.zab.outputs import Committed, Serving, Synced, Touched
+from zkd.zab.outputs import Committed, Serving, Synced, Touched
 
 TURN_BYTES: Final = 1_000_000
 """The learners' requests that a leader takes at once while writes are rationed. Each front-end also

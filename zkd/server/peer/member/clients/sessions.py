@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.jute.protocol import Err
+from zkd.config import Config
 from zkd.server.peer.sessions import (
     STALL_MS,
     VACATED,
@@ -23,9 +24,6 @@ from zkd.server.peer.sessions import (
 )
 from zkd.zab.sessions.leases import GRACE_MS
 from zkd.zab.sessions.local_sessions import LocalSessions
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 CROWD: Final = 0
 """The session ID by which a learner reports clients that wait for TLS handshakes. No session has

@@ -7,16 +7,14 @@ Observers are not notified, so an observer connects to each voter and asks on ea
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.bus.messages import OfferMessage
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.network.network import ElectionChannel
+from zkd.telemetry.logs import Log
 from zkd.zab.quorum import voters_of
-
-if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network.network import ElectionChannel
-    from zkd.telemetry.logs import Log
 
 NEW_VOTER_S: Final = 3.0
 """How long the offer outlasts the arrival of a voter that this member has not heard yet."""

@@ -6,24 +6,20 @@ passes on only the decision.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.jute.codec import long
 from zkd.base.jute.quorum import Kind, Packet
-from zkd.server.peer.growth import NO_REPORT
-from zkd.tree.room import RESUME_BYTES, quorum_room, spread
+from zkd.server.peer.growth import NO_REPORT, GrowthLimit
+from zkd.server.peer.member.coordination.leader_move import LeaderMove
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.network.links import QuorumLinks
+from zkd.tree.room import RESUME_BYTES, IsQuorum, quorum_room, spread
 from zkd.zab.leading.learner_handler import HandlerPhase
+from zkd.zab.leading.learners import Learners
+from zkd.zab.learning.following import Following
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import SendPackets
-
-if TYPE_CHECKING:
-    from zkd.server.peer.growth import GrowthLimit
-    from zkd.server.peer.member.coordination.leader_move import LeaderMove
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network.links import QuorumLinks
-    from zkd.tree.room import IsQuorum
-    from zkd.zab.leading.learners import Learners
-    from zkd.zab.learning.following import Following
 
 EVERY_S: Final = 0.2
 DECISION_WITHIN_S: Final = 2.0

@@ -6,18 +6,15 @@ which saves the other servers a timeout and an election. Protocol: `zkd/zab/lead
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.config import Config
+from zkd.server.peer.member.driver import Driver
+from zkd.telemetry.logs import Log
 from zkd.zab.inputs import HandOver
 from zkd.zab.outputs import HandOverAsked, HandOverRefused
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from zkd.server.peer.member.driver import Driver
-    from zkd.telemetry.logs import Log
 
 STARTING: Final = "this server is still starting"
 STOP_WITHIN_S: Final = 2.0

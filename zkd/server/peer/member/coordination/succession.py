@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from zkd.telemetry.metrics.instruments import Counter
 from zkd.zab.leading.leader import Leader
+from zkd.zab.learning.learner import Learner
 from zkd.zab.state import DISK_STALLED
-
-if TYPE_CHECKING:
-    from zkd.telemetry.metrics.instruments import Counter
-    from zkd.zab.learning.learner import Learner
 
 
 class Succession:

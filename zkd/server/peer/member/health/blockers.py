@@ -4,25 +4,22 @@ epoch conflict, or a stalled disk. Each cause is logged once, and shown in the s
 from __future__ import annotations
 
 from collections.abc import Iterable
+from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.units import duration
+from zkd.config import Config
 from zkd.server.peer.member.health.extent import describe
+from zkd.telemetry.logs import Log
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
+from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, Stranger
+from zkd.zab.peer import QuorumPeer
 from zkd.zab.state import DISK_STALLED
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-    from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, Stranger
-    from zkd.zab.peer import QuorumPeer
 
 OTHER_ENSEMBLE: Final = "other_ensemble"
 REPORTED_MAX: Final = 100

@@ -11,28 +11,25 @@ therefore repaired once per epoch, and later mismatches are only counted, as in 
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from zkd.base.jute.quorum import Kind, differs, encode
 from zkd.base.system.files import replace_bytes
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.network.links import QuorumLinks
+from zkd.server.peer.metrics import PeerMetrics
+from zkd.server.peer.validator import Validator
+from zkd.telemetry.logs import Log
 from zkd.tree import effects as fx
+from zkd.tree.state import Applied
 from zkd.zab import outputs as o
 from zkd.zab.learning.learner import Learner
-
-if TYPE_CHECKING:
-    import asyncio
-    from pathlib import Path
-
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network.links import QuorumLinks
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.validator import Validator
-    from zkd.telemetry.logs import Log
-    from zkd.tree.state import Applied
-    from zkd.zab.peer import QuorumPeer
+from zkd.zab.peer import QuorumPeer
 
 OPEN_NAME = "diverged.json"
 WITH_A_PATH = frozenset({fx.CREATED, fx.DELETED, fx.CHANGED, fx.ACL, fx.STAT})

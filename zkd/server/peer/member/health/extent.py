@@ -5,16 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from time import time
-from typing import TYPE_CHECKING
 
 from zkd.base.ensemble_identity import Extent
 from zkd.base.units import duration, plural
 from zkd.storage.errors import RowDamaged
 from zkd.tree.origin import birth, births
-
-if TYPE_CHECKING:
-    from zkd.tree.state import TreeState
-    from zkd.zab.peer import QuorumPeer
+from zkd.tree.state import TreeState
+from zkd.zab.peer import QuorumPeer
 
 
 def measure(tree: TreeState, before: Extent | None) -> Extent:

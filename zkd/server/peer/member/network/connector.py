@@ -5,22 +5,20 @@ from __future__ import annotations
 import asyncio
 import random
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from zkd.config import Config
 from zkd.config.derived import is_observer, reachable
+from zkd.config.servers import ServerLine
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.network.links import QuorumLinks
+from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LinkSettings, connect
+from zkd.server.peer.wire.remote import Remote
+from zkd.server.peer.wire.sockets import Address, Tasks
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.config.servers import ServerLine
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network.links import QuorumLinks
-    from zkd.server.peer.wire.link import Link
-    from zkd.server.peer.wire.remote import Remote
-    from zkd.server.peer.wire.sockets import Address, Tasks
 
 FIRST_S: Final = 0.05
 """The pause before the first reconnection to a leader that has rejected this server."""

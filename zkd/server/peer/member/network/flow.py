@@ -8,23 +8,20 @@ A connection that carries the awaited COMMITs or ACKs cannot be paused, so it en
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base import budget
+from zkd.config import Config
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.network.links import QuorumLinks
+from zkd.server.peer.member.persistence.disk import Disk
 from zkd.server.peer.member.roles.leader import LeaderRole
-from zkd.zab.leading.learner_handler import HandlerPhase
+from zkd.server.peer.storage_link import StorageLink
+from zkd.server.peer.wire.link import Link
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
 from zkd.zab.learning.learner import Learner
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network.links import QuorumLinks
-    from zkd.server.peer.member.persistence.disk import Disk
-    from zkd.server.peer.storage_link import StorageLink
-    from zkd.server.peer.wire.link import Link
-    from zkd.zab.leading.learner_handler import LearnerHandler
 
 RATION_BYTES: Final = 2 << 20
 """The growth of the backlog per second while a leader waits for a follower: 1 MB of data."""

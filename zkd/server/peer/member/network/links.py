@@ -12,30 +12,28 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base import budget
 from zkd.base.jute import quorum
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, encode
 from zkd.base.pieces import Encoded, joined
+from zkd.config import Config
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.wire.history import watch_backlog
 from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.page_stream import asking_for_pages
 from zkd.server.peer.wire.remote import GREETINGS, Remote
+from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.format import stamp
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.leading.learner_handler import HandlerPhase
 from zkd.zab.learning.learner import Learner
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.telemetry.logs import Log
 
 CLOSE_WITHIN_S: Final = 0.5
 """How long a stopping server waits for its learners to close their connections."""

@@ -13,35 +13,32 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.jute import election as votes
+from zkd.config import Config
 from zkd.config.derived import own_addresses, tree_settings
 from zkd.ops.local.processes import FLUSH_WITHIN_S, refresh_tree_file
 from zkd.server.peer.member import settings
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network.connector import LeaderConnector
 from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.member.network.ports import LearnerPorts
 from zkd.server.peer.member.network.transfers import SyncTransfers
+from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.reachability import ReachabilityCheck, Watched
 from zkd.server.peer.wire.remote import Remote
-from zkd.server.peer.wire.sockets import Tasks, log
+from zkd.server.peer.wire.sockets import Security, Tasks, log
 from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import Notification, ServerState
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.persistence.configurations import Configurations
-    from zkd.server.peer.wire.sockets import Security
 
 _STATES: Final = frozenset(ServerState)
 

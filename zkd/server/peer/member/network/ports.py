@@ -12,32 +12,29 @@ import itertools
 import math
 from collections.abc import Callable, Coroutine, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.config import Config
 from zkd.server.peer.member import settings
+from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.network.links import QuorumLinks
+from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import (
     HandshakeFailed,
     LearnerListener,
     LinkSettings,
     connect_once,
 )
-from zkd.server.peer.wire.sockets import Tasks, log
+from zkd.server.peer.wire.sockets import Address, Tasks, log
 from zkd.zab import inputs as i
+from zkd.zab import outputs as o
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning.learner import Learner
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.wire.link import Link
-    from zkd.server.peer.wire.sockets import Address
-    from zkd.zab import outputs as o
 
 BIND_AGAIN_S: Final = 0.5
 LEADS_WITHIN_S: Final = 0.5

@@ -12,22 +12,20 @@ import itertools
 from collections.abc import Callable, Mapping
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import QueryMessage, ReplyMessage
 from zkd.base.bus.queries import AskMembers, pack
+from zkd.base.bus.sockets import Outbox
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import WireNotification
 from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
+from zkd.config import Config
+from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.questions import Askers, Asking, Then
 from zkd.zab import identities
-
-if TYPE_CHECKING:
-    from zkd.base.bus.bus import Bus
-    from zkd.base.bus.sockets import Outbox
-    from zkd.config import Config
-    from zkd.server.peer.wire.election_port import ElectionNet
 
 RELAYED_MAX: Final = 64
 """The maximum number of other members' queries that may wait for the admin process."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import apsw
 
@@ -17,6 +17,9 @@ from zkd.base import budget
 from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, Packet
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
+from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.wire.history import (
     MEND_OUTRUN,
     OUTRUN_CHECK_S,
@@ -25,28 +28,22 @@ from zkd.server.peer.wire.history import (
     history,
     is_purged,
 )
+from zkd.server.peer.wire.link import Link
+from zkd.server.peer.wire.link_writer import LinkWriter
+from zkd.server.peer.wire.remote import Remote
 from zkd.server.peer.wire.snapshots import (
     SnapshotSettings,
     generation_of,
     receive_snapshot,
     send_snapshot,
 )
-from zkd.server.peer.wire.sockets import log
+from zkd.server.peer.wire.sockets import Tasks, log
 from zkd.storage.files import TREES, tree_path
 from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.generation import remove_tree
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-
-if TYPE_CHECKING:
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.network.links import QuorumLinks
-    from zkd.server.peer.wire.link import Link
-    from zkd.server.peer.wire.link_writer import LinkWriter
-    from zkd.server.peer.wire.remote import Remote
-    from zkd.server.peer.wire.sockets import Tasks
-    from zkd.zab.peer import QuorumPeer
+from zkd.zab.peer import QuorumPeer
 
 SENDER_BYTES: Final = 32 << 20
 """The memory of a process that sends a snapshot."""

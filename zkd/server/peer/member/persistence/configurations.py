@@ -6,17 +6,13 @@ A reconfiguration is also written to the dynamic file beside zoo.cfg, if that is
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
-from zkd.config import dynamic_files, remembered, wildcards
+from zkd.config import Config, dynamic_files, remembered, wildcards
 from zkd.config.remembered import Remembered
+from zkd.config.servers import Membership, ServerLine
+from zkd.telemetry.logs import Log
 from zkd.zab.electing.lists import Served, share_a_server
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.config.servers import Membership, ServerLine
-    from zkd.telemetry.logs import Log
 
 
 class Configurations:

@@ -12,37 +12,33 @@ log. Once the tree file has come close to the end of the log, the peer loads the
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
+from zkd.config import Config
 from zkd.config.derived import in_progress_bytes, unflushed_bytes
 from zkd.ops.local.replaying import can_replay_again
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.persistence.loading import TreeLoading
-from zkd.server.peer.validator import DIGEST_EVERY
+from zkd.server.peer.storage_link import StorageLink
+from zkd.server.peer.validator import DIGEST_EVERY, Validator
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.staged import StagedRows
 from zkd.telemetry import logs
 from zkd.tree import lookups
+from zkd.tree.state import Applied
 from zkd.zab.inputs import TXN_ZXID, Appended, EpochsSaved, SnapshotInstalled, Truncated
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, StageTxns, Truncate
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from zkd.config import Config
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.storage_link import StorageLink
-    from zkd.server.peer.validator import Validator
-    from zkd.tree.state import Applied
 
 SLICE_S = 0.003
 """The longest time for which loading the tree occupies the event loop at a stretch."""

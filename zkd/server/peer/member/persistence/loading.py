@@ -4,21 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base import budget
 from zkd.base.bus.messages import Txn, txns_frame
 from zkd.base.bus.txns import ZXID, without_bodies
+from zkd.config import Config
 from zkd.config.derived import unflushed_bytes
+from zkd.server.peer.member.clients.replayed import ReplayedTxns
+from zkd.server.peer.validator import Validator
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
 from zkd.tree.stat import data_length
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.member.clients.replayed import ReplayedTxns
-    from zkd.server.peer.validator import Validator
-    from zkd.tree.state import TreeState
+from zkd.tree.state import TreeState
 
 CLOCK_BYTES: Final = 16 << 10
 """The size of the transactions that are replayed between two checks of the clock."""

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from zkd.base.system.files import replace_bytes
 from zkd.storage.files import PROGRESS_NAME
+from zkd.telemetry.logs import Log
+from zkd.zab.outputs import RolledBack, SaveProgress
 from zkd.zab.progress import DiskMarks
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from zkd.telemetry.logs import Log
-    from zkd.zab.outputs import RolledBack, SaveProgress
 
 WRITE_EVERY_S: Final = 1.0
 

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.attempts import REPEATED
 from zkd.base.errors import Reason
 from zkd.base.units import duration, size
 from zkd.server.peer.member.health.blockers import founding_wait
+from zkd.server.peer.member.lifecycle import Lifecycle
+from zkd.server.peer.member.network.network import Network
 from zkd.telemetry.status.reasons import NO_LEADER, SYNCHRONIZING
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner, LearnerPhase
-
-if TYPE_CHECKING:
-    from zkd.server.peer.member.lifecycle import Lifecycle
-    from zkd.server.peer.member.network.network import Network
-    from zkd.zab.peer import QuorumPeer
+from zkd.zab.peer import QuorumPeer
 
 RECENT_S: Final = 10.0
 """For how long an election's status still shows why the last role has failed. The election usually

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.config import Config
 from zkd.server.peer.member.driver import Driver, now_ms
@@ -19,10 +19,7 @@ from zkd.server.peer.wire.link import QUEUE_BYTES_MAX
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs
 from zkd.telemetry.logs import Log
-from zkd.zab.leading.learner_handler import HandlerPhase, relayed
-
-if TYPE_CHECKING:
-    from zkd.zab.leading.learner_handler import LearnerHandler
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler, relayed
 
 IN_TIME_MS: Final = 1000
 """An observer that answers a PING within this time counts as up to date."""

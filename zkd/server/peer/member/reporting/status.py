@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import MoveLeader, Query, Reply, Reset, Statistics, reply
 from zkd.base.errors import NO_REASON, Reason
@@ -20,25 +20,22 @@ from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.driver import Driver, now_ms
 from zkd.server.peer.member.health.blockers import election_blocker, slow_disk
+from zkd.server.peer.member.lifecycle import Lifecycle
 from zkd.server.peer.member.metrics import MemberMetrics
+from zkd.server.peer.member.network.network import Network
 from zkd.server.peer.member.reporting.joining import is_long_election, why_not_joined
 from zkd.server.peer.member.reporting.lag import Behind, LearnerMonitor
+from zkd.server.peer.member.reporting.releases import MemberReleases
 from zkd.server.peer.parts import Parts
+from zkd.server.peer.wire.link import Link
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
-from zkd.zab.leading.learner_handler import FORWARDING, relayed
+from zkd.zab.leading.learner_handler import FORWARDING, LearnerHandler, relayed
+from zkd.zab.learning.freshness import Freshness
 from zkd.zab.learning.learner import Learner
-
-if TYPE_CHECKING:
-    from zkd.server.peer.member.lifecycle import Lifecycle
-    from zkd.server.peer.member.network.network import Network
-    from zkd.server.peer.member.reporting.releases import MemberReleases
-    from zkd.server.peer.wire.link import Link
-    from zkd.telemetry.metrics.registry import Metrics
-    from zkd.zab.leading.learner_handler import LearnerHandler
-    from zkd.zab.learning.freshness import Freshness
-    from zkd.zab.peer import QuorumPeer
+from zkd.zab.peer import QuorumPeer
 
 READ_ONLY: Final = "read-only"
 

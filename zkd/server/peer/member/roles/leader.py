@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from librt.strings import read_i64_be
 
@@ -17,9 +17,17 @@ from zkd.base.bus import messages
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
+from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.member.clients import local_clients
+from zkd.server.peer.member.clients.local_clients import LocalClients
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.primary import SUBMIT_BYTES, Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.server.peer.validator import Validator
+from zkd.telemetry.logs import Log
 from zkd.tree import lookups
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
@@ -28,16 +36,6 @@ from zkd.zab.inputs import LearnerSync, RevalidateAnswer, Sync
 from zkd.zab.outputs import LearnerRequest, RevalidateAsked, Synced, Touched
 from zkd.zab.sessions.local_sessions import makes_ephemeral
 from zkd.zab.zxid import epoch_of
-
-if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.local_clients import LocalClients
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.validator import Validator
-    from zkd.telemetry.logs import Log
 
 UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
 """The opcodes for which the leader does not check that the sender owns the session."""

@@ -11,31 +11,29 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus import messages
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
+from zkd.config import Config
+from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.member.clients import local_clients
+from zkd.server.peer.member.clients.local_clients import LocalClients
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.role import PeerRole
 from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.server.peer.validator import Validator
 from zkd.tree import effects as fx
 from zkd.tree import screen
+from zkd.tree.state import Applied
 from zkd.zab.inputs import Forward, Revalidate, Sync
 from zkd.zab.learning.reports import SYNC_REQUEST
 from zkd.zab.outputs import Revalidated, Synced, Touched
 from zkd.zab.sessions.resumption import has_moved
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.local_clients import LocalClients
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.validator import Validator
-    from zkd.tree.state import Applied
 
 Request = tuple[bytes, tuple[tuple[str, str], ...] | None]
 TXN: Final = 0

@@ -8,20 +8,18 @@ validate that session. Source: `ReadOnlyZooKeeperServer.java`, `ReadOnlyRequestP
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus import messages
 from zkd.base.jute.protocol import Err, Op
+from zkd.config import Config
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.member.clients.local_clients import LocalClients
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.role import PeerRole
 from zkd.server.peer.sessions import FrontEndLink
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.local_clients import LocalClients
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.validator import Validator
+from zkd.server.peer.validator import Validator
 
 AFTER_S: Final = 2.0
 """The time without a leader before read-only mode, or tickTime if longer (`QuorumPeer.java`)."""

@@ -10,19 +10,17 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zkd.base.bus import messages
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.member.clients.service import ClientService
+from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.roles.learner import LearnerRole
 from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink
 from zkd.zab.inputs import ReportSessions
-
-if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.member.clients.service import ClientService
-    from zkd.server.peer.member.clients.sessions import MemberSessions
-    from zkd.server.peer.member.driver import Driver
-    from zkd.zab.outputs import Confirmed
+from zkd.zab.outputs import Confirmed
 
 
 class ResumeRequest:
