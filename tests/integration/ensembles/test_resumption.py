@@ -530,7 +530,7 @@ def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
         home.ask(wire.CREATE, wire.create("/large", bytes(1_000_000), wire.OPEN, 0))
         with pytest.raises(Closed):
             read_until(reader, lambda: False)
-        until(lambda: inquire(f"127.0.0.1:{port}", 30).hindrance.code == "data_too_old")
+        until(lambda: inquire(f"127.0.0.1:{port}", 30).blocker.code == "data_too_old")
         assert metric(port, "zkd_accepting_writes") == 0
         assert "observer.maxStaleness" in CliRunner().invoke(doctor, [f"127.0.0.1:{port}"]).output
         readiness = ask_all(port_of(ensemble.servers[4]), "/readyz")

@@ -97,7 +97,7 @@ class ServerStatus:
     """The readings from which `facts["problems"]` was derived."""
     waits: bool = False
     """Whether the server has answered that it does not serve."""
-    hindrance: Reason = NO_REASON
+    blocker: Reason = NO_REASON
     """The reason that a zkd server gives for refusing clients or writes."""
     other_id: int | None = None
     """The member that has answered at the address of the member that was asked."""
@@ -202,9 +202,9 @@ def _ask_words(status: ServerStatus, timeout_s: float, tls: Tls | None) -> tuple
         status.facts |= {name: int(values[key]) for name, key in _CONF.items() if key in values}
     if "zkd_exposed_files" in mntr:
         status.facts["exposed_files"] = _mend_exposed(status.facts)
-    status.hindrance = _hindrance(srvr, status.facts)
-    if status.hindrance.text:
-        status.fail(status.hindrance.code or "writes_wait", status.hindrance.text)
+    status.blocker = _blocker(srvr, status.facts)
+    if status.blocker.text:
+        status.fail(status.blocker.code or "writes_wait", status.blocker.text)
     return srvr, mntr
 
 
@@ -258,8 +258,8 @@ def _reasons(statuses: list[ServerStatus]) -> str:
 def _not_serving(status: ServerStatus, srvr: str) -> None:
     """Record the first line of an answer without statistics, and the reason if zkd gives one."""
     first = srvr.strip().partition("\n")[0]
-    status.hindrance = next(iter(reasons_in(srvr, REASON)), NO_REASON)
-    code, text = status.hindrance
+    status.blocker = next(iter(reasons_in(srvr, REASON)), NO_REASON)
+    code, text = status.blocker
     if code == LEADER_ONLY.code:
         status.fail(code, f"healthy, and takes no clients: {text}")
     else:
@@ -330,7 +330,7 @@ def _failure(error: OSError) -> Reason:
     return Reason(code, str(error.strerror or error))
 
 
-def _hindrance(srvr: str, facts: Mapping[str, Any]) -> Reason:
+def _blocker(srvr: str, facts: Mapping[str, Any]) -> Reason:
     """Why a server that serves does not take writes; empty if it does."""
     given = next(iter(reasons_in(srvr, WRITES_WAIT)), NO_REASON)
     if facts.get("mode") == "read-only":
@@ -349,14 +349,14 @@ def _mend_exposed(facts: Mapping[str, Any]) -> str:
 
 def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
     """Return the symptoms that four-letter commands show, also on Apache ZooKeeper."""
-    code, mode = status.hindrance.code, status.facts.get("mode", "")
+    code, mode = status.blocker.code, status.facts.get("mode", "")
     old = releases.too_old("this server", status.facts.get("version", ""))
     return Symptoms(
         answers=status.serving or status.waits,
         serving=status.serving,
         role="looking" if code in ("no_leader", "data_untrusted") else mode,
         disk_full=code == "disk_full",
-        reason=status.hindrance if status.waits else Reason(code, status.error or ""),
+        reason=status.blocker if status.waits else Reason(code, status.error or ""),
         kept=0 if status.serving else kept_in(srvr),
         silent=missing_in(srvr) if status.serving else (),
         complaints=[*reasons_in(srvr, PROBLEM), *filter(None, [old])] if status.serving else (),

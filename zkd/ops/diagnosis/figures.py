@@ -159,7 +159,7 @@ def _state(member: MemberInfo, is_own: bool) -> dict[str, Any]:
         "voter": member.votes,
         "role": role,
         "serving": None if role == UNKNOWN else member.status.serving,
-        **reason_fields("reason", member.status.hindrance),
+        **reason_fields("reason", member.status.blocker),
         "lag": member.lag,
         "disk_free_bytes": member.status.facts.get("disk_free_bytes"),
         "disk_total_bytes": member.status.facts.get("disk_total_bytes"),

@@ -126,7 +126,7 @@ def _does_not_serve(joiner: Joiner) -> Reason:
             + ("; if it is running, specify its client port after a semicolon" if runs else ""),
         )
     head = f"server {number} is running at {place}, but is not serving"
-    code, reason = member.status.hindrance
+    code, reason = member.status.blocker
     if code in STEPS:
         return Reason("synchronizing", f"{head} yet: {reason}. Try again later")
     if code == "no_leader":

@@ -24,7 +24,7 @@ def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
     )
 
 
-def hindrances(ensemble: Survey) -> Iterator[Reason]:
+def blockers(ensemble: Survey) -> Iterator[Reason]:
     """Yield the reasons why no member may be stopped now. Each reason names its server."""
     if len(ensemble.leaders) > 1:
         names = " and ".join(leader.name for leader in ensemble.leaders)

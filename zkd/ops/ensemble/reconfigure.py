@@ -24,7 +24,7 @@ from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import Joiner, faults, look_at, still_there, taken
 from zkd.ops.ensemble.member import MemberInfo, Survey
-from zkd.ops.ensemble.order import hindrances
+from zkd.ops.ensemble.order import blockers
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import CONFIG_NODE, membership_at, survey
 from zkd.ops.reasons import reason_lists
@@ -174,13 +174,13 @@ def _version_now(plan: ChangePlan, access: Access) -> int | None:
 
 
 def wait_for_all(plan: ChangePlan, access: Access) -> list[Reason]:
-    """Wait until the members serve in their new roles, and return any remaining hindrances."""
+    """Wait until the members serve in their new roles, and return any remaining blockers."""
     known = [*plan.ensemble.members, *(joiner.member for joiner in plan.joiners)]
     staying = [member.status.server for member in known if member.id in plan.change.after.servers]
     end = time.monotonic() + SERVE_WITHIN_S
     while True:
         ensemble = survey(",".join(staying), access)
-        reasons = list(hindrances(ensemble))
+        reasons = list(blockers(ensemble))
         if not reasons or time.monotonic() >= end:
             return reasons
         time.sleep(_LOOK_AGAIN_S)

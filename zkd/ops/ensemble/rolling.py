@@ -20,7 +20,7 @@ from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import ServerStatus, inquire
 from zkd.ops.client.words import NOT_SERVING, ask
 from zkd.ops.ensemble.member import MemberInfo, Survey, ids
-from zkd.ops.ensemble.order import hindrances, irreplaceable, order
+from zkd.ops.ensemble.order import blockers, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
 from zkd.ops.local.listeners import is_this_host
 from zkd.ops.reasons import one_line
@@ -206,9 +206,9 @@ def _change(before: MemberInfo, after: MemberInfo) -> str:
 
 
 def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, Sequence[Reason]]:
-    """Wait until nothing hinders a restart; return the ensemble and the remaining hindrances."""
+    """Wait until nothing blocks a restart; return the ensemble and the remaining blockers."""
     end = time.monotonic() + within_s
-    while reasons := list(hindrances(ensemble)):
+    while reasons := list(blockers(ensemble)):
         if time.monotonic() >= end:
             break
         time.sleep(_LOOK_AGAIN_S)

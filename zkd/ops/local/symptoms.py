@@ -30,10 +30,10 @@ def read_symptoms(
     Only a caller whose user may read `data_dir` sets `with_secrets`."""
     peer: Mapping[str, Any] = state.peer or {}
     return Symptoms(
-        serving=peer.get("serving", not state.hindrance.text),
+        serving=peer.get("serving", not state.blocker.text),
         role=peer.get("mode", ""),
         disk_full=state.storage is not None and state.storage["full"],
-        reason=state.hindrance,
+        reason=state.blocker,
         kept=state.kept,
         uptime_ms=peer.get("uptime_ms"),
         silent=state.missing,

@@ -106,7 +106,7 @@ class MemberProbe:
         running = {
             member.id or 0
             for member in self.others()
-            if (member.mode or member.waits) and member.status.hindrance.code != "other_ensemble"
+            if (member.mode or member.waits) and member.status.blocker.code != "other_ensemble"
         }
         own = self._config.my_id or 0
         return verifier_of(self._config.membership).contains_quorum(running | {own})

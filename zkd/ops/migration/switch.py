@@ -195,7 +195,7 @@ def _await_service(
         received = max(map(file_bytes, config.data_dir.glob(f"{TREES}*")), default=0)
         if received > largest + _PROGRESS_BYTES:
             largest, progressed = received, now
-        state = own.status.hindrance.text or own.status.error or "another server has its port"
+        state = own.status.blocker.text or own.status.error or "another server has its port"
         if not wait_until(record.new.is_running, 4 * POLL_S):
             return "zkd has exited"
         if now > progressed + order.wait_s:

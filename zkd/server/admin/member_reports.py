@@ -110,7 +110,7 @@ def _load(state: MemberState) -> dict[str, Any]:
     return {
         "role": peer.get("mode"),
         "serving": peer.get("serving"),
-        **reason_fields("reason", seen.hindrance),
+        **reason_fields("reason", seen.blocker),
         "zxid": peer.get("zxid"),
         "connections": sum(f["connection_count"] for f in frontends) if frontends else None,
         "latency_ms": latencies(frontends)[1] if frontends else None,

@@ -219,7 +219,7 @@ class Gathered:
         return found
 
     @property
-    def hindrance(self) -> Reason:
+    def blocker(self) -> Reason:
         """Why writes wait or no client is served, if the peer or the supervisor knows it."""
         peer: Mapping[str, Any] = self.peer or {}
         reason = Reason(peer.get("hindrance_code", ""), peer.get("hindrance", ""))
@@ -230,7 +230,7 @@ class Gathered:
 
     @property
     def is_stale(self) -> bool:
-        return self.hindrance.code == STALE.code
+        return self.blocker.code == STALE.code
 
     @property
     def kept(self) -> int:

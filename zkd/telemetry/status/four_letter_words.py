@@ -174,8 +174,8 @@ def _missing(word: str, gathered: Gathered) -> list[str]:
 
 def _reason_lines(gathered: Gathered) -> list[str]:
     """Return the lines that say why the server does not serve, and who still reads old data."""
-    is_silent = gathered.peer is None and not gathered.hindrance.text
-    code, text = reason = PEER_SILENT if is_silent else gathered.hindrance
+    is_silent = gathered.peer is None and not gathered.blocker.text
+    code, text = reason = PEER_SILENT if is_silent else gathered.blocker
     if not text or not gathered.kept:
         return as_lines(REASON, reason)
     noted = Reason(code, f"{text}; {gathered.old_reads}")
@@ -197,7 +197,7 @@ def _holds(peer: Peer | None) -> list[str]:
 
 def _writes(gathered: Gathered) -> list[str]:
     """Return the last lines of `srvr` and `stat` while writes wait."""
-    return as_lines(WRITES_WAIT, gathered.hindrance)
+    return as_lines(WRITES_WAIT, gathered.blocker)
 
 
 def _server(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:

@@ -58,7 +58,7 @@ def _quorum(gathered: Gathered, config: Config) -> str:
     peer = gathered.peer
     if peer is None or not config.distributed or (peer["serving"] and not peer["read_only"]):
         return ""
-    if gathered.hindrance.code == LEADER_ONLY.code:
+    if gathered.blocker.code == LEADER_ONLY.code:
         return ""
     state = peer.get("state", "") or "beginning"
     return f"the server has no quorum: its state is {state}"
@@ -66,7 +66,7 @@ def _quorum(gathered: Gathered, config: Config) -> str:
 
 def _serving(gathered: Gathered, config: Config) -> str:
     if gathered.peer is not None and not gathered.peer["serving"]:
-        return gathered.old_reads or gathered.hindrance.text or "clients are disconnected"
+        return gathered.old_reads or gathered.blocker.text or "clients are disconnected"
     if gathered.is_stale:
         return STALE.text
     closed = [f["name"] for f in gathered.answered if not f["serving"]]

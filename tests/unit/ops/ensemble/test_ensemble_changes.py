@@ -235,7 +235,7 @@ def test_a_server_that_runs_and_does_not_serve_is_told_apart(
     reason: Reason, code: str, facts: list[str]
 ) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
+    member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, blocker=reason))
     found = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
     assert_reasons(found, [code], "server 4", "h4:2181", *facts)
 

@@ -28,7 +28,7 @@ from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.words import parse_mntr, parse_srvr
 from zkd.ops.ensemble import survey
 from zkd.ops.ensemble.member import MemberInfo, Survey, short_version
-from zkd.ops.ensemble.order import hindrances, irreplaceable, order
+from zkd.ops.ensemble.order import blockers, irreplaceable, order
 from zkd.ops.ensemble.recovery import Held, refusals
 from zkd.ops.ensemble.rolling import Rolling, check, filled, on_this_machine
 from zkd.ops.ensemble.strength import needed, strength_of
@@ -213,7 +213,7 @@ def test_a_new_ensemble_is_refused_while_there_is_a_better_way(
     assert_reasons(refusals(parse_membership(lines), 1, running, OWN, others), codes, *facts)
 
 
-# -- the order of restarts, their hindrances, and their commands -----------------------------------
+# -- the order of restarts, their blockers, and their commands -------------------------------------
 
 FIVE = "".join(f"server.{n}=h{n}:1:2{':observer' if n in (1, 5) else ''}\n" for n in range(1, 6))
 
@@ -239,21 +239,21 @@ def test_a_relay_restarts_after_the_observers_that_it_feeds() -> None:
 
 def test_nothing_hinders_when_all_serve_and_keep_up() -> None:
     found = all_well(THREE, "follower", "leader", "follower")
-    assert list(hindrances(found)) == []
+    assert list(blockers(found)) == []
     assert irreplaceable(found, found.members) == []
 
 
 def test_what_hinders_a_restart_is_said_with_the_name_of_the_server() -> None:
     found = all_well(THREE, "follower", "leader", "leader")
     found.members[0].lag = 7
-    leaders, behind = hindrances(found)
+    leaders, behind = blockers(found)
     assert_reasons([leaders], ["several_leaders"], "server 2 (leader:2181)", "server 3 (leader:")
     assert_reasons([behind], ["member_behind"], "server 1 (follower:2181)", 7)
     found = ensemble(
         answered("a", "leader"), answered("b", "follower"), ServerStatus("c", error="x")
     )
     found.members[0].lag = 0
-    astray, down = hindrances(found)
+    astray, down = blockers(found)
     assert_reasons([astray], ["no_leader"], "server 2 (b)")
     assert_reasons([down], ["not_serving"], "server 3 (c)", ": x")
     assert [one.id for one in irreplaceable(found, found.members)] == [1, 2]

@@ -13,7 +13,7 @@ from zkd.ops.migration.members import MemberProbe
 
 @pytest.mark.parametrize(("code", "can_elect"), [("no_leader", True), ("other_ensemble", False)])
 def test_a_member_that_refuses_this_servers_data_completes_no_quorum(code, can_elect):
-    status = SimpleNamespace(hindrance=Reason(code, "a reason"))
+    status = SimpleNamespace(blocker=Reason(code, "a reason"))
     other = SimpleNamespace(id=2, mode="", waits=True, status=status)
     config = SimpleNamespace(my_id=1, membership=membership(3))
     probe = SimpleNamespace(_config=config, others=lambda: [other])

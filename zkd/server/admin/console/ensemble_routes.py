@@ -146,7 +146,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
         facts |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
         facts["zxid"] = hexadecimal(peer["zxid"])
         facts |= {name: value for name, value in peer.items() if name in FEED}
-    facts |= reason_fields("reason", state.hindrance)
+    facts |= reason_fields("reason", state.blocker)
     if latency := metrics.get("latency"):
         facts["latency_ms"] = round(latency[1] / latency[0], 4)
     return facts | fullest_disk(config)
