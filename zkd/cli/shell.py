@@ -84,7 +84,8 @@ def shell(
             f"two servers were specified: {first} and, after the command, {behind}"
         )
     _refuse_server_as_command(words)
-    if context.params["servers"] == "" and not behind:  # a script's variable is not set
+    given = context.params["servers"], context.params["server"]
+    if "" in given and not behind:  # a script's variable is not set
         raise OperatorError("--server is empty", "", "specify HOST:PORT", code="usage")
     timeout = target.timeout_s if timeout_ms is None else timeout_ms / 1000
     target = replace(target, timeout_s=timeout, given=behind or target.given)

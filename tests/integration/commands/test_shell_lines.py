@@ -255,10 +255,11 @@ def test_a_server_that_lets_nobody_in_is_told_apart_from_none(
     assert "TLS" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("option", ["-s", "-server"])
 @pytest.mark.parametrize("hosts", ["", "127.0.0.1:port"])
 def test_addresses_that_are_none_are_an_error_of_the_command_line(
-    hosts: str, capsys: pytest.CaptureFixture[str]
+    option: str, hosts: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for command in (["ls", "/"], []):
-        assert cli.main(["shell", "-s", hosts, *command]) == 2
+        assert cli.main(["shell", option, hosts, *command]) == 2
         assert_error(capsys.readouterr().err, "invalid_address" if hosts else "usage", "HOST:PORT")

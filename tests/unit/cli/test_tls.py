@@ -31,7 +31,7 @@ def run(*arguments: object, status: int = 0) -> str:
 
 def test_what_is_made_works(tmp_path: Path) -> None:
     folder = tmp_path / "certs"
-    output = run("init", folder, "--server", "zk1=zk1.example,127.0.0.1", "--client", "app")
+    output = run("init", folder, "--member", "zk1=zk1.example,127.0.0.1", "--client", "app")
     assert "ssl.quorum.keyStore.location=" in output
     server = server_context(settings(folder / "zk1.pem", folder / "ca.pem"), "ssl.")
     client = client_context(settings(folder / "app.pem", folder / "ca.pem"), "ssl.")
