@@ -12,6 +12,8 @@ import pytest
 from tests.harness.waiting import until
 from tests.suites import ROOT
 
+pytestmark = pytest.mark.needs("git")
+
 PROGRAM = """
 import runpy, sys
 from pathlib import Path
