@@ -17,6 +17,7 @@ import uvloop
 from tests.harness.servers import free_port
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
 from zkd.config import Config
+from zkd.server.peer.wire import snapshots
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.snapshots import MODULE
@@ -62,9 +63,10 @@ def run(kind: str, work: Coroutine[Any, Any, T]) -> T:
 async def _exits_reported() -> None:
     """Wait until the loop has learned that its child processes have exited.
 
-    A thread of asyncio reports each exit. If the loop closes first, the child's transport warns
-    when it is collected, and so fails a later test.
+    A task of snapshots.py waits for each exit, which a thread of asyncio reports. If the loop
+    closes first, the child's transport warns when it is collected, and so fails a later test.
     """
+    await until(lambda: snapshots.__file__ not in repr(asyncio.all_tasks()))
     await until(lambda: not any("waitpid-" in thread.name for thread in threading.enumerate()))
     for _ in range(3):  # the report passes through this many callbacks
         await asyncio.sleep(0)

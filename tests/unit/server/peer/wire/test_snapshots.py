@@ -275,7 +275,6 @@ def test_a_learner_that_goes_away_ends_the_sending(on_loop: OnLoop, tmp_path: Pa
             assert children()
             pair.leader.abort("no longer needed")
             await until(lambda: not children())
-            await until(lambda: "_Child.stop" not in repr(asyncio.all_tasks()))  # it is seen, too
 
     on_loop(work())
 
