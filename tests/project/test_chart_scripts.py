@@ -213,7 +213,7 @@ def test_a_single_member_restores_only_when_confirmed(start, tmp_path):
         start("*", RESTORE_AT="")
 
 
-@pytest.mark.system
+@pytest.mark.needs("rclone")
 def test_a_restore_is_not_repeated_over_the_later_backups_of_its_release(
     start, tmp_path, tmp_path_factory, monkeypatch, capsys
 ):

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.compatibility.applications import kafka
 from tests.compatibility.applications.kafka.cluster import Cluster
 from tests.compatibility.applications.stage import perform
@@ -9,6 +11,7 @@ from tests.harness.ensemble import ZKD
 from tests.harness.servers import folder_for
 
 
+@pytest.mark.needs("java")
 def test_kafka_keeps_what_it_acknowledged_when_servers_and_its_controller_fail():
     def play(stage):
         cluster = Cluster(stage, {"zookeeper.session.timeout.ms": 10_000})

@@ -82,6 +82,7 @@ def test_zkcli(form: str, tmp_path: Path) -> None:
         assert got == shell(port, client)
 
 
+@pytest.mark.needs("java")
 def test_stores_of_java_serve(tmp_path: Path) -> None:
     """zkd itself with JKS stores, passwords in the configuration."""
     ca = Authority(tmp_path)

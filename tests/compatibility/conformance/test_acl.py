@@ -176,7 +176,10 @@ ADDRESSES = (
 )
 
 
-@pytest.mark.parametrize("kind", ["zkd", *([REFERENCE] if REFERENCE != "apache" else [])])
+@pytest.mark.parametrize(
+    "kind",
+    ["zkd", *[pytest.param(REFERENCE, marks=pytest.mark.needs("java"))] * (REFERENCE != "apache")],
+)
 def test_addresses_on_a_port_for_both_families(kind: str) -> None:
     """A client by IPv4 is its IPv4 address, also on a port for both families."""
     with (

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.compatibility.conformance.configurations import Difference, compare
 
 ALONE = """\
@@ -43,6 +45,7 @@ server.10=far:2888:3888:observer
 REFUSED = "dataDir=/data\nclientPort=2181\nlocalSessionsEnabled=yes\n"
 
 
+@pytest.mark.needs("java")
 def test_both_read_the_same(tmp_path: Path) -> None:
     texts = {
         "alone": ALONE,

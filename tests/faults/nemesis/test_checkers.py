@@ -34,6 +34,7 @@ AT_TIMES_BY_PORCUPINE = {"read older than its zxid"}
 RUNS = 3
 
 
+@pytest.mark.needs("go")
 @pytest.mark.parametrize("seed", range(12))
 def test_nothing_is_found_in_a_correct_history(seed: int) -> None:
     history = with_synced_reads(LockModel(seed).run())
@@ -41,6 +42,7 @@ def test_nothing_is_found_in_a_correct_history(seed: int) -> None:
     assert verdict.judge(history, Promises(leases=True)) == []
 
 
+@pytest.mark.needs("go")
 @pytest.mark.parametrize("fault", OWN_CHECK)
 def test_planted_fault_is_found(fault: str) -> None:
     kind = LockModel if fault in FAULTS else model.Model
@@ -55,6 +57,7 @@ def test_planted_fault_is_found(fault: str) -> None:
             assert ("porcupine" in found) == (fault in ALSO_BY_PORCUPINE)
 
 
+@pytest.mark.needs("go")
 def test_checks_can_be_allowed() -> None:
     history = with_synced_reads(model.Model(0, "lost write").run())
     found = verdict.judge(history, allow=["registers", "contents", "watches"])
@@ -76,6 +79,7 @@ def _found(*ops: Op, timeout_s: float = 60.0, plain: bool = False) -> list[str]:
     return [one.check for one in found]
 
 
+@pytest.mark.needs("go")
 def test_porcupine_names_the_operation_that_fits_no_order() -> None:
     stale = _get(5, 6, "v1", 1)
     [found] = linearizability.violations(History(ops=[_set(1, 2, 1), _set(3, 4, 2), stale]))
@@ -84,6 +88,7 @@ def test_porcupine_names_the_operation_that_fits_no_order() -> None:
     assert _found(_set(1, 2, 1), _set(3, 5, 2), replace(_get(6, 7, "v1", 1), synced=4)) == []
 
 
+@pytest.mark.needs("go")
 def test_a_timeout_of_porcupine_is_no_pass() -> None:
     """Without the shortcuts, it would try 2 ** 60 sets of unanswered writes."""
     ops = [*(_set(tick, None) for tick in range(1, 61)), _get(100, 101, "invented", 30)]
@@ -92,6 +97,7 @@ def test_a_timeout_of_porcupine_is_no_pass() -> None:
     assert _found(*ops) == ["porcupine"]
 
 
+@pytest.mark.needs("go")
 def test_a_long_history_with_many_unanswered_writes_is_judged_to_its_end() -> None:
     """Of every three writes one is answered, one is applied without an answer, and one is lost."""
     ops = []
@@ -128,6 +134,7 @@ def _random_register(rng: random.Random, path: str, first_tick: int) -> list[Op]
     return ops
 
 
+@pytest.mark.needs("go")
 def test_the_shortcuts_do_not_change_porcupines_verdict() -> None:
     rng = random.Random(1)
     registers = 500

@@ -166,6 +166,7 @@ def succeeds(*command: object) -> str:
     return done.stdout
 
 
+@pytest.mark.needs("prometheus")
 def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> None:
     assert set(CASES) == set(ALERTS) - {"ZkdNotScraped"}
     ensembles = {name: fires for name, (fires, _) in CASES.items()}
@@ -182,6 +183,7 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     promtool(tmp_path, ensembles, firing([*expected, ("older", "ZkdNoLeader")]))
 
 
+@pytest.mark.needs("prometheus")
 def test_a_small_volume_is_judged_by_its_size(tmp_path: Path) -> None:
     def volume(free: float, total: float, room: float) -> Series:
         return {
@@ -197,11 +199,13 @@ def test_a_small_volume_is_judged_by_its_size(tmp_path: Path) -> None:
     promtool(tmp_path, low | healthy, firing([(name, "ZkdDiskLow") for name in low]))
 
 
+@pytest.mark.needs("prometheus")
 def test_a_job_of_another_name_is_noticed(tmp_path: Path) -> None:
     alert = 'group by (alertname) (ALERTS{alertstate="firing"})'
     promtool(tmp_path, {}, holds(alert, {}, 4), holds(alert, {'{alertname="ZkdNotScraped"}': 1}, 6))
 
 
+@pytest.mark.needs("prometheus")
 def test_a_dead_ensemble_uses_its_budget_and_pages_once(tmp_path: Path) -> None:
     """It has no metrics for 10 of 61 samples. Members of earlier versions have no such metric."""
     dead = {"up": "1x19 0x9 1xN", "zkd_accepting_writes": "1x19 stale _x9 1xN"}
@@ -216,6 +220,7 @@ def test_a_dead_ensemble_uses_its_budget_and_pages_once(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.needs("prometheus")
 def test_a_burn_rate_is_the_bad_share_divided_by_the_budget(tmp_path: Path) -> None:
     series = histogram(WRITES, "0.05", 50) | histogram("zkd_read_latency_seconds", "0.01", 100)
     series |= histogram("zkd_watch_delivery_seconds", "0.2", 500)
@@ -256,6 +261,7 @@ def test_every_alert_has_a_real_fault() -> None:
     assert provoked == set(ALERTS)
 
 
+@pytest.mark.needs("prometheus")
 def test_the_sample_for_prometheus_is_valid() -> None:
     succeeds("promtool", "check", "config", CONF / "prometheus.yml")
 

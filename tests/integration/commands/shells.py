@@ -25,7 +25,9 @@ class Target:
     is_zkd: bool
 
 
-@pytest.fixture(scope="module", params=["apache", "zkd"])
+@pytest.fixture(
+    scope="module", params=[pytest.param("apache", marks=pytest.mark.needs("apache")), "zkd"]
+)
 def target(request: pytest.FixtureRequest) -> Iterator[Target]:
     if request.param == "apache":
         server = request.getfixturevalue("apache_zookeeper")

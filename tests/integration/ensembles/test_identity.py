@@ -257,7 +257,11 @@ def is_unanimous(server):
     return identity.read(server.data_dir).unanimous
 
 
-@pytest.mark.parametrize("kind", ["A", ""], ids=["Apache ZooKeeper", "imported"])
+@pytest.mark.parametrize(
+    "kind",
+    [pytest.param("A", marks=pytest.mark.needs("apache")), ""],
+    ids=["Apache ZooKeeper", "imported"],
+)
 def test_a_stranger_without_an_id_wins_no_election(kind, tmp_path):
     with Ensemble(3) as ensemble:
         one, two, _ = ensemble.servers.values()
@@ -274,6 +278,7 @@ def test_a_stranger_without_an_id_wins_no_election(kind, tmp_path):
             assert {"/own", "/foreign"} & set(seen(server.port)) == {"/own"}
 
 
+@pytest.mark.needs("apache")
 def test_data_that_a_stranger_replaces_during_a_migration_is_put_aside(tmp_path):
     """While server 3 runs Apache ZooKeeper, nothing marks its volume as foreign."""
     with Ensemble("ZZA") as ensemble:

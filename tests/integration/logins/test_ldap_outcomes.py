@@ -28,13 +28,12 @@ from tests.integration.logins.slapd import (
     login,
     metric,
     outcome,
-    user_dn,
 )
 from zkd.plugins.api import AuthFailed, Expired, Origin, Unavailable
 
 pytestmark = pytest.mark.needs("ldap")
 
-ANN = user_dn("ann")
+ANN = f"uid=ann,{PEOPLE}"
 DIRECT = TEMPLATE | NO_SERVICE
 LONG_AGO = "20200101000000Z"
 

@@ -82,6 +82,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Prometheus,
         yield prometheus, ensemble
 
 
+@pytest.mark.needs("prometheus")
 def test_every_query_of_every_panel_returns_data(live: tuple[Prometheus, Ensemble]) -> None:
     prometheus, ensemble = live
     empty = queries()
@@ -105,6 +106,7 @@ def test_every_query_of_every_panel_returns_data(live: tuple[Prometheus, Ensembl
     assert prometheus.failing_rules() == {}
 
 
+@pytest.mark.needs("prometheus")
 def test_the_variables_offer_what_is_scraped(live: tuple[Prometheus, Ensemble]) -> None:
     prometheus, _ = live
     until(lambda: len(prometheus.query("up")) == 3)
@@ -119,6 +121,7 @@ def test_the_variables_offer_what_is_scraped(live: tuple[Prometheus, Ensemble]) 
         assert offered == {"env": ["production"], "ensemble": ["main"]}
 
 
+@pytest.mark.needs("prometheus")
 def test_no_panel_shows_another_ensemble(live: tuple[Prometheus, Ensemble]) -> None:
     prometheus, _ = live
     until(lambda: prometheus.query("objective:zkd_burn:rate30d"))

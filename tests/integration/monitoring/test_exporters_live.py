@@ -154,6 +154,7 @@ def test_a_collector_gets_sums_gauges_and_histograms(exported: Exported) -> None
     assert {"deployment.environment", "service.name"} <= {one.key for one in attributes}
 
 
+@pytest.mark.needs("prometheus")
 def test_promtool_finds_no_fault_with_zkds_own_names(exported: Exported) -> None:
     """It reads all; what it says against Apache ZooKeeper's names stands for ever."""
     checked = subprocess.run(
@@ -170,6 +171,7 @@ def test_promtool_finds_no_fault_with_zkds_own_names(exported: Exported) -> None
     ] == []
 
 
+@pytest.mark.needs("prometheus")
 def test_prometheus_scrapes_a_running_server(exported: Exported, tmp_path: Path) -> None:
     port = free_port()
     config = {

@@ -23,6 +23,7 @@ def running():
 
 @pytest.mark.suite("ensembles")
 @pytest.mark.parametrize("name", ["handover", "kill", "remove", "leader-storage", "follower-peer"])
+@pytest.mark.needs("java")
 def test_clients_of_surviving_servers_notice_nothing(running, name):
     done = running.play(KINDS[name])
     assert not done.faults, "\n".join([*done.details, running.members.tails()])

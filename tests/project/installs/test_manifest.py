@@ -185,6 +185,7 @@ class Release:
         until(lambda: int(self.kubectl(*count) or 0) == states.count("r"), WITHIN_S)
 
 
+@pytest.mark.needs("namespaces")
 def test_an_upgrade_while_pod_0_is_down_leaves_two_members_serving(
     run: Run, image: Image, network: Network, tmp_path: Path
 ) -> None:
@@ -231,6 +232,7 @@ def test_an_upgrade_while_pod_0_is_down_leaves_two_members_serving(
         replace(1)
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize(
     ("states", "value", "is_refused"),
     [
@@ -255,6 +257,7 @@ def test_helm_refuses_only_upgrades_that_would_stop_the_quorum(
     assert "updateStrategy.force" in refusal if is_refused else refusal == ""
 
 
+@pytest.mark.needs("namespaces")
 def test_helm_refuses_a_restore_into_members_that_serve(run: Run) -> None:
     release = Release(run, "restoring")
     restore = "restore.from=bucket,s3.endpoint=http://127.0.0.1,s3.existingSecret=s3"
@@ -267,6 +270,7 @@ def test_helm_refuses_a_restore_into_members_that_serve(run: Run) -> None:
     assert release.refusal(restore, "initLimit=11") == "", "the value may stay after its restore"
 
 
+@pytest.mark.needs("namespaces")
 def test_the_admission_policy_refuses_updates_that_skip_helms_lookups(run: Run) -> None:
     release = Release(run, "argo")
 

@@ -117,6 +117,7 @@ def test_a_good_set_has_no_faults(ca: Authority) -> None:
         assert_facts(one.what, name, days, f"{end:%Y-%m-%d}")
 
 
+@pytest.mark.needs("java")
 @pytest.mark.system
 def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
     good = ca.issue("server")

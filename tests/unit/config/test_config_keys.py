@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness.errors import matches
+from tests.harness.servers import free_port
 from zkd.cli.config import config as command
 from zkd.config import Config, Level, keys, load
 from zkd.config.document import sample
@@ -69,7 +70,7 @@ def test_secrets_never_show(tmp_path: Path) -> None:
     assert "s3cret" not in repr(config)
     path = tmp_path / "zoo.cfg"
     lines = [f"{key.name}=s3cret" for key in secret] + ["plugin.x.password=s3cret"]
-    path.write_text("\n".join([f"dataDir={tmp_path}", "clientPort=1", *lines]))
+    path.write_text("\n".join([f"dataDir={tmp_path}", f"clientPort={free_port()}", *lines]))
     for options in ([], ["--json"], ["--all"]):
         result = CliRunner().invoke(command, ["check", str(path), *options])
         assert result.exit_code == 0

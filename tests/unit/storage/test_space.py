@@ -107,6 +107,7 @@ def assert_whole(folder, model):
     assert check(folder / "data", folder / "log") == []
 
 
+@pytest.mark.needs("root")
 @system
 @pytest.mark.parametrize("purge", [True, False])
 def test_a_full_tree_takes_overwrites_and_a_restart(disk, purge):
@@ -121,6 +122,7 @@ def test_a_full_tree_takes_overwrites_and_a_restart(disk, purge):
     assert_whole(disk, model)
 
 
+@pytest.mark.needs("root")
 @system
 def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monkeypatch):
     monkeypatch.setattr(shrinking, "UNUSED_S", 0.1)
@@ -136,6 +138,7 @@ def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monke
     assert_whole(disk, model)
 
 
+@pytest.mark.needs("root")
 @system
 def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
     monkeypatch.setattr(writer, "CUT_WAIT_S", 60.0)
@@ -151,6 +154,7 @@ def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
     assert_whole(disk, model)
 
 
+@pytest.mark.needs("root")
 @system
 def test_a_wal_that_is_emptied_during_a_measurement_takes_no_room(disk, monkeypatch):
     model, meeting = Model(), threading.Barrier(2, timeout=30)
@@ -181,6 +185,7 @@ def test_a_wal_that_is_emptied_during_a_measurement_takes_no_room(disk, monkeypa
         assert engine.room_bytes > room - MB
 
 
+@pytest.mark.needs("root")
 @system
 def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatch):
     monkeypatch.setattr(recording, "MEASURE_S", 0.0)
@@ -200,6 +205,7 @@ def test_the_history_gives_up_a_copy_whose_space_the_tree_needs(disk, monkeypatc
         assert timeline.store.names() == []
 
 
+@pytest.mark.needs("root")
 @system
 def test_a_copy_that_the_history_has_yet_to_give_up_takes_no_room(disk):
     history = FolderStore(disk / "data" / "history")
@@ -215,6 +221,7 @@ def test_a_copy_that_the_history_has_yet_to_give_up_takes_no_room(disk):
             assert engine.room_bytes > room - MB
 
 
+@pytest.mark.needs("root")
 @system
 def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
     (tmp_path / "log").mkdir()
@@ -249,6 +256,7 @@ def with_archives(data):
     return archives, [*segments[:2], *snapshots[1:3], segments[2]]
 
 
+@pytest.mark.needs("root")
 @system
 def test_the_tree_displaces_the_log_then_old_archives_then_the_last_day(disk):
     archives, order = with_archives(disk / "data")
@@ -268,6 +276,7 @@ def test_the_tree_displaces_the_log_then_old_archives_then_the_last_day(disk):
     assert list(gone) == ["log", *order]
 
 
+@pytest.mark.needs("root")
 @system
 @pytest.mark.parametrize("as_json", [False, True])
 def test_purge_names_what_it_gives_up_and_spares_the_last_day_and_manual_snapshots(
@@ -289,6 +298,7 @@ def test_purge_names_what_it_gives_up_and_spares_the_last_day_and_manual_snapsho
         assert not as_json or json.loads(said)["given_up_files"] == list(map(str, order[:-1]))
 
 
+@pytest.mark.needs("root")
 @system
 def test_another_program_that_takes_all_space_gets_no_archive(disk):
     archives, order = with_archives(disk / "data")
@@ -305,6 +315,7 @@ def test_another_program_that_takes_all_space_gets_no_archive(disk):
     assert all(path.exists() for path in order)
 
 
+@pytest.mark.needs("root")
 @system
 def test_what_the_server_would_give_up_counts_as_usable(disk):
     archives, order = with_archives(disk / "data")
@@ -355,6 +366,7 @@ def test_a_mostly_free_tree_shrinks_in_one_step_beside_a_reader(tmp_path, monkey
     assert_whole(tmp_path, model)
 
 
+@pytest.mark.needs("root")
 @system
 def test_another_program_does_not_get_the_rows_that_the_history_lacks(disk):
     model = Model()
@@ -374,6 +386,7 @@ def test_another_program_does_not_get_the_rows_that_the_history_lacks(disk):
         assert engine.log.meta.purged_to == recorded
 
 
+@pytest.mark.needs("root")
 @system
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_a_start_on_a_full_volume_takes_the_last_day_only_if_it_must(disk, is_needed):
@@ -411,6 +424,7 @@ def test_a_tree_of_release_1_1_is_converted_at_the_start(tmp_path):
     assert_whole(tmp_path, model)
 
 
+@pytest.mark.needs("root")
 @system
 def test_files_of_release_1_1_on_a_full_volume_serve_and_shrink(disk, tmp_path_factory):
     large, model = tmp_path_factory.mktemp("large"), Model()

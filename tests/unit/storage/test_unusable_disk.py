@@ -76,6 +76,7 @@ def test_files_are_checked_where_nothing_can_be_written(folder: Path, old: bool)
     assert sorted(folder.rglob("*")) == before
 
 
+@pytest.mark.needs("root")
 @pytest.mark.parametrize("full", ["data", "log"])
 def test_a_full_disk_is_no_damage(folder: Path, tmp_path: Path, full: str) -> None:
     places = {"data": folder / "data", "log": folder / "log", full: tmp_path}

@@ -16,7 +16,7 @@ from tests.harness.kerberos import REALM, Realm, environment
 from zkd.base.sasl.gss import GssClient, GssServer, KerberosLogin, default_realm
 from zkd.base.sasl.mechanism import SaslFailed
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("kerberos")]
 
 SERVICE = "zkquorum/localhost"
 

@@ -57,6 +57,7 @@ def test_pem_is_enough_for_both_sides(ca: Authority) -> None:
     assert done.version() == "TLSv1.3"
 
 
+@pytest.mark.needs("java")
 @pytest.mark.parametrize("form", ["JKS", "PKCS12"])
 @pytest.mark.system
 def test_stores_of_java_are_read(ca: Authority, form: str, tmp_path: Path) -> None:
@@ -297,7 +298,9 @@ def broken(ca: Authority, how: str) -> Any:
         pytest.param(
             "password", "store_unreadable ssl.keyStore.password", marks=pytest.mark.system
         ),
-        pytest.param("jks", "store_unreadable ssl.keyStore.password", marks=pytest.mark.system),
+        pytest.param(
+            "jks", "store_unreadable ssl.keyStore.password", marks=pytest.mark.needs("java")
+        ),
         ("old", "unsupported TLSv1.1"),
         ("ciphers", "unsupported ssl.ciphersuites"),
     ],

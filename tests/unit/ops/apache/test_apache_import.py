@@ -340,6 +340,7 @@ def test_an_export_that_fails_leaves_nothing(zkd: RunZkd) -> None:
     assert not Path("new").exists()
 
 
+@pytest.mark.needs("root")
 @pytest.mark.system
 def test_a_full_disk_and_a_read_only_source(zkd: RunZkd, tmp_path: Path) -> None:
     small = tmp_path / "small"
