@@ -32,6 +32,7 @@ from tests.faults.scenarios.words import (
 from tests.faults.zab.group import membership, membership_of
 from tests.faults.zab.rows import Rows
 from zkd.base.jute import quorum as q
+from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
 from zkd.zab import inputs as i
@@ -207,6 +208,7 @@ class Player:
                 (r"(\d+) hands on the sync of (\d+)", self._hands_on),
                 (r"(\d+) syncs", self._syncs),
                 (r"(\d+) is to have (\d+) lead", self._hand_over),
+                (r"(\d+) reaches the quorum port of (\d+)", self._reaches),
                 (r"(\d+) hears the oracle say (\S*)", self._oracle),
                 (r"(\d+) fails to receive the snapshot", self._fails_to_receive),
             )
@@ -413,6 +415,9 @@ class Player:
 
     def _hand_over(self, sid: str, leader: str) -> None:
         self._server(sid).feed(i.HandOver(int(leader)))
+
+    def _reaches(self, sid: str, to: str) -> None:
+        self._server(sid).feed(i.NeighborAnswered(int(to), Status(int(to))))
 
     def _oracle(self, sid: str, said: str) -> None:
         self._server(sid).feed(i.Oracle(said))

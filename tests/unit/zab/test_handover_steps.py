@@ -16,7 +16,6 @@ from zkd.zab.leading.handover import (
     MOVE_WITHIN_MS,
     PROBE_MS,
     PROBE_ROUND_TRIPS,
-    PROBES,
     STOP_WITHIN_MS,
     LeadershipTransfer,
     SuccessorProbe,
@@ -28,6 +27,10 @@ ROUND = 7
 FIVE = configuration(OLD + 3, (1, 2, 3, 4, 5), ())
 PROBE = o.AskNeighbor(2, Status(3))
 WAITS = (None, [])
+
+
+def chosen(successor):
+    return (None, [(successor, Kind.REACH, successor)]) if successor else WAITS
 
 
 class Handing(Stepped):
@@ -46,8 +49,8 @@ class Handing(Stepped):
             self.state, learners, named, ROUND, stays=stays, heirs=frozenset(heirs), strict=strict
         )
 
-    def agree(self, sid, zxid=PROBES):
-        return self.role.answered(self.learners.handlers[sid], zxid), self.taken()
+    def agree(self, sid):
+        return self.role.answered(self.learners.handlers[sid]), self.taken()
 
     def reach(self, sid, candidate=2):
         return self.role.reached(sid, candidate), self.taken()
@@ -81,26 +84,25 @@ def test_only_voters_with_a_weight_are_asked():
 )
 def test_the_last_answer_completes_a_quorum_with_the_best_successor(how, answers, successor):
     leader = Handing(**how)
-    steps = [leader.agree(sid, 0) for sid in answers]
-    assert steps == [WAITS] * (len(answers) - 1) + [(successor, [])]
-    assert leader.role.unproven_successor() is None
+    steps = [leader.agree(sid) for sid in answers]
+    assert steps == [WAITS] * (len(answers) - 1) + [chosen(successor)]
 
 
 def test_the_latest_ack_decides_and_not_the_id():
     leader = Handing(stays=False)
     leader.learners.handlers[1].acked = NEW + 9
-    assert (leader.agree(2, 0), leader.agree(1, 0)) == (WAITS, (1, []))
+    assert (leader.agree(2), leader.agree(1)) == (WAITS, chosen(1))
 
 
 @pytest.mark.parametrize(("has_left", "successor"), [(True, None), (False, 1)])
 def test_an_answer_lapses_with_the_connection_or_the_vote(has_left, successor):
     leader = Handing(members=FIVE)
-    leader.agree(5, 0)
+    leader.agree(5)
     if has_left:
         leader.learners.disconnected(5)
     else:
         leader.state.configure(MEMBERS, None)
-    assert leader.agree(1, 0) == (successor, [])
+    assert leader.agree(1) == chosen(successor)
 
 
 def test_the_successor_opens_its_port_and_then_a_quorum_connects():
@@ -120,12 +122,6 @@ def test_a_quorum_of_each_configuration_must_connect():
     leader = Handing(2, seen=FIVE)
     leader.agree(1), leader.agree(2), leader.reach(2)
     assert (leader.probe(2, Status(2)), leader.reach(1)) == (WAITS, (2, []))
-
-
-def test_followers_that_cannot_probe_count_once_the_port_is_open():
-    leader = Handing(2, members=FIVE)
-    assert [leader.agree(sid, 0) for sid in (1, 4, 5)] == [WAITS] * 3
-    assert (leader.agree(2), leader.reach(2)) == ((None, [(2, Kind.REACH, 2)]), (2, []))
 
 
 def test_the_probes_pause_while_too_few_followers_agree():
@@ -197,7 +193,7 @@ def test_each_stage_has_its_own_reason_for_a_failure():
 def test_the_vote_goes_to_the_learners_that_are_known_to_run_zkd():
     leader = Handing()
     leader.learners.handlers[4].heartbeats = Heartbeats(leader.state.settings, BEGAN)
-    leader.agree(1, 0)
-    assert leader.agree(5, 0) == WAITS
+    leader.agree(1)
+    assert leader.agree(5) == WAITS
     assert leader.role.appoint(1, NEW + 9, 2) == Vote(1, NEW + 9, ROUND, 2)
     assert leader.taken() == to((1, 4), (Kind.HAND_OVER, 0, appoint(1, NEW + 9, ROUND, 2)))

@@ -12,7 +12,6 @@ from tests.faults.zab.group import Group
 from tests.harness.variants import in_suite
 from tests.unit.zab import timed_group
 from tests.unit.zab.timed_group import SETTINGS, outputs, roles, sever
-from zkd.base.jute.election import OVER
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
@@ -31,22 +30,6 @@ def started(voters=3, observers=0, seed=0):
 def leaves(group, *sids):
     """The reasons for which servers have left their roles."""
     return [one.text for one in outputs(group, o.Warned, *sids) if one.role_over]
-
-
-def as_release_1_0(group, *sids):
-    """These servers have heartbeats, and know no roll call."""
-    tell = group.network.tell
-
-    def telling(from_sid, to_sid, message):
-        if isinstance(message, i.Notified) and from_sid in sids:
-            message = i.Notified(from_sid, replace(message.notification, roll_call=False))
-        if isinstance(message, i.Doubted) and message.doubt.kind > OVER:
-            assert to_sid not in sids or from_sid in sids
-            if from_sid in sids:
-                return
-        tell(from_sid, to_sid, message)
-
-    group.network.tell = telling
 
 
 # ---- what begins an election
@@ -295,17 +278,6 @@ def test_a_handover_ends_the_longer_timeouts_of_the_leader():
     leader.feed(i.HandOver(1))
     assert group.run(100, lambda: leader.role is not ServerState.LEADING)
     assert leader.peer._roll_call._failures == 0
-
-
-@pytest.mark.parametrize("older", [(1,), (2,), (1, 3)], ids=str)
-def test_a_server_without_a_roll_call_is_awaited(older):
-    group = started()
-    as_release_1_0(group, *older)
-    power_cut(group)
-    assert group.run(BOUND_MS, group.all_serve)
-    group.nodes[1].slow_ms = group.nodes[2].slow_ms = 2000
-    elects_once(group, 20_000)
-    assert not outputs(group, o.Suspected, *{1, 2} - set(older))
 
 
 # ---- a handover

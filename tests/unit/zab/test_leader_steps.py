@@ -524,9 +524,15 @@ def handed_over(successor):
     ]
 
 
-def agree(leader, zxid=0):
+def agree(leader):
     """Let both followers agree to a handover, and return the outputs of the second answer."""
-    return [leader.hear(sid, (Kind.HAND_OVER, zxid)) for sid in (1, 2)][-1]
+    return [leader.hear(sid, (Kind.HAND_OVER, PROBES)) for sid in (1, 2)][-1]
+
+
+def agree_and_reach(leader):
+    """Let both followers agree and reach server 2, and return the outputs of the last answer."""
+    agree(leader)
+    return [leader.hear(sid, (Kind.REACH, 2)) for sid in (2, 1)][-1]
 
 
 def test_a_handover_is_refused_without_a_successor_or_a_quorum():
@@ -546,7 +552,7 @@ def test_a_handover_begins_again_unless_it_names_the_same_successor():
     outputs = [leader.do(leader.role.hand_over, sid, ROUND) for sid in (1, 1, None, None, 2)]
     assert outputs == [asked, [], asked, asked, asked]
     assert leader.join(2) == [(2, Kind.UP_TO_DATE, -1), (2, Kind.HAND_OVER, 0)]
-    assert agree(leader) == handed_over(2)
+    assert agree_and_reach(leader) == handed_over(2)
     assert leader.role.appointed == Vote(2, NEW, ROUND, 2)
 
 
@@ -554,7 +560,7 @@ def test_a_handover_begins_again_unless_it_names_the_same_successor():
 def test_a_handover_completes_when_a_quorum_reaches_the_successor(prover):
     leader, probe = Leading(followers=(1, 2)), o.AskNeighbor(2, Status(3))
     leader.role.hand_over(2, ROUND)
-    assert agree(leader, PROBES) == [(2, Kind.REACH, 2)]
+    assert agree(leader) == [(2, Kind.REACH, 2)]
     assert leader.hear(2, (Kind.REACH, 2)) == [(1, Kind.REACH, 2), probe]
     assert (leader.do(leader.role.probed, 2, None), leader.tick(1)) == ([], [probe])
     if prover == 1:
@@ -575,7 +581,7 @@ def test_only_a_leader_that_must_leave_names_a_successor_without_a_proof(
     members, stays, ms, wanted
 ):
     leader = Leading(followers=(1, 2), members=members)
-    leader.role.hand_over(None, ROUND, stays=stays), agree(leader, PROBES)
+    leader.role.hand_over(None, ROUND, stays=stays), agree(leader)
     assert (without(leader.tick(ms), Kind.PING), leader.tick(ms + 1)) == ([], wanted)
 
 
@@ -585,7 +591,7 @@ def test_a_retiring_leader_keeps_trying_its_heirs_only():
     assert outputs == [[], asked, []]
     assert agree(leader) == without(leader.tick(TICK + 1), Kind.PING) == []
     assert leader.do(leader.role.retire, ROUND, frozenset({2})) == asked
-    assert agree(leader) == handed_over(2)
+    assert agree_and_reach(leader) == handed_over(2)
 
 
 @pytest.mark.parametrize("answered", [False, True])
@@ -597,7 +603,7 @@ def test_a_leader_that_steps_back_leaves_with_or_without_a_successor(answered):
     assert leader.do(role.step_back, "again", ROUND, heirs) == []
     assert leader.do(role.hand_over, 1, ROUND) == [REFUSED]
     if answered:
-        assert (agree(leader), role.appointed) == (handed_over(2), None)
+        assert (agree_and_reach(leader), role.appointed) == (handed_over(2), None)
     else:
         assert (leader.tick(TICK), role.over) == (closed(1, 2), "why")
 

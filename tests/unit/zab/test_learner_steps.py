@@ -39,7 +39,7 @@ from zkd.zab.learning.learner import Learner
 from zkd.zab.learning.learner import LearnerPhase as Phase
 from zkd.zab.learning.neighbors import NeighborFailures
 from zkd.zab.progress import DiskMarks
-from zkd.zab.settings import BEAT_MS, ElectionSettings
+from zkd.zab.settings import BEAT_MS
 
 MAIN, SIDE, OBSERVER, OBSERVER_SIDE = 10, 11, 50, 51
 CLOSED, RESET = o.Close(MAIN, Text()), o.Close(MAIN, Text(), dead=True)
@@ -397,12 +397,7 @@ def test_an_invalid_activation_ends_the_connection(data):
         ({}, (Kind.SYNC, 0), [o.Warned(Text("3", "SYNC"))]),
         ({}, (Kind.UP_TO_DATE, 0), [o.Warned(Text("3", "UPTODATE"))]),
         ({}, (Kind.IDENTITY, -1, b"{}"), []),
-        ({}, (Kind.HAND_OVER, 0), [(MAIN, Kind.HAND_OVER, 0)]),
-        (
-            {"election": ElectionSettings(brief_ms=20)},
-            (Kind.HAND_OVER, 0),
-            [(MAIN, Kind.HAND_OVER, PROBES)],
-        ),
+        ({}, (Kind.HAND_OVER, 0), [(MAIN, Kind.HAND_OVER, PROBES)]),
         ({"sid": 4}, (Kind.HAND_OVER, 0), []),
         ({}, (Kind.REACH, 1), [o.OpenQuorumPort(2 * PROBE_MS), (MAIN, Kind.REACH, 1)]),
         ({}, (Kind.REACH, 9), [(MAIN, Kind.REACH, 9)]),

@@ -625,10 +625,17 @@ HEIR_3 = {"config": configuration(0, (1, 3)).text()}
 WILLING = Kind.HAND_OVER, 0
 
 
+def appointed(server, successor):
+    """Let both followers agree to a handover and reach the successor. Return the appointments."""
+    server.followers_say(WILLING)
+    reach = Kind.REACH, successor
+    return appointments(server.hear(successor, reach) + server.hear(5 - successor, reach))
+
+
 def test_a_leader_hands_over_to_the_named_server_or_to_an_heir():
     server = Peer().lead(**HEIR_3)
     server.step(i.HandOver(stays=False))
-    assert appointments(server.followers_say(WILLING)) == {(3, 2)}
+    assert appointed(server, 3) == {(3, 2)}
     assert server.peer.server_state is LOOKING
     server = Peer().lead()
     server.step(i.HandOver(3))
@@ -641,7 +648,7 @@ def test_a_leader_outside_its_member_list_retires_once_in_a_while():
     server = Peer(now_ms=0).lead()
     assert without(server.wait(0), Kind.PING) == []
     server.step(i.HandOver(stays=True))
-    server.followers_say(WILLING)
+    appointed(server, 2)
     server.state.configure(configuration(0, (2, 3)), None)
     server.step(i.ConnectFailed("refused"))
     server.lead()
@@ -657,7 +664,7 @@ def test_a_leader_outside_its_member_list_retires_once_in_a_while():
             assert without(server.wait(0), Kind.PING) == []
         assert without(server.wait(1), Kind.PING) == asked
         round_ = server.peer.election.round
-        assert appointments(server.followers_say(WILLING)) == {(2, round_ + 1)}
+        assert appointed(server, 2) == {(2, round_ + 1)}
 
 
 def stall(server, *events):
@@ -680,7 +687,7 @@ def test_a_stalled_disk_ends_each_role():
     server.followers_say((Kind.ACK, NEW + 1))
     stall(server, i.Receiving(2), i.Receiving(3))
     assert brief(server.told(4)) == search(1, to=[4])
-    assert appointments(server.followers_say(WILLING)) == {(3, 2)}
+    assert appointed(server, 3) == {(3, 2)}
 
 
 def test_a_stall_does_not_replace_the_reason_of_a_role_that_has_ended():

@@ -27,12 +27,14 @@ from tests.faults.zab.hand import (
 from tests.faults.zab.rows import rows, z
 from tests.harness.errors import raises
 from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Kind, Packet, appoint
 from zkd.config.servers import Membership, PeerAddress
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.faults import PeerFault
+from zkd.zab.leading.handover import PROBES
 from zkd.zab.peer import QuorumPeer
 from zkd.zab.reconfiguration import last_configuration, next_leader, stays_leader
 from zkd.zab.settings import StoredState, ZabSettings
@@ -328,7 +330,8 @@ def test_a_leader_asks_tells_who_has_answered_and_follows() -> None:
     hand = leader_of_two()
     asked = hand.feed(i.HandOver(1))
     assert sent(asked, 1) == sent(asked, 2) == [(Kind.HAND_OVER, 0)]
-    outputs = hand.packets(1, ANSWER)
+    hand.packets(1, ANSWER, bare(Kind.REACH, 1))
+    outputs = hand.feed(i.NeighborAnswered(1, Status(1)))
     assert sent(outputs, 1) == [(Kind.HAND_OVER, 0)]
     assert sent(outputs, 2) == []  # it may be Apache ZooKeeper's, and looks for a leader itself
     outputs += hand.disk()
@@ -351,7 +354,9 @@ def test_a_leader_that_stops_needs_a_quorum_of_the_others() -> None:
     hand.feed(i.HandOver(None, stays=False))
     hand.packets(1, ANSWER)
     assert hand.peer.serving
-    outputs = hand.packets(2, ANSWER)
+    hand.packets(2, ANSWER)
+    hand.packets(1, bare(Kind.REACH, 1))
+    outputs = hand.packets(2, bare(Kind.REACH, 1))
     assert sent(outputs, 1) == sent(outputs, 2) == [(Kind.HAND_OVER, 0)]
     assert not hand.peer.serving
 
@@ -380,7 +385,7 @@ def test_a_server_that_does_not_follow_is_refused() -> None:
 
 def test_a_follower_answers_and_leads_when_it_is_told_to() -> None:
     hand = follower()
-    assert sent(hand.packets(1, ANSWER), 1) == [(Kind.HAND_OVER, 0)]
+    assert sent(hand.packets(1, ANSWER), 1) == [(Kind.HAND_OVER, PROBES)]
     outputs = hand.packets(1, vote_for(1))
     assert of(outputs, o.RoleChanged)[-1].role is ServerState.LEADING
 

@@ -79,9 +79,11 @@ def test_a_leader_hands_over_when_its_log_is_behind_the_quorum_for_sync_limit() 
     assert (Kind.HAND_OVER, 0) in sent(wait(hand, 2 * STEP_MS, 1, 2), 1)
     hand.packets(1, bare(Kind.HAND_OVER, 0))
     assert hand.peer.serving, "its own disk does not count towards the next leader's quorum"
-    outputs = hand.packets(2, bare(Kind.HAND_OVER, 0))
+    hand.packets(2, bare(Kind.HAND_OVER, 0))
+    hand.packets(1, bare(Kind.REACH, 1))
+    outputs = hand.packets(2, bare(Kind.REACH, 1))
     successors = {read_appointed(one.packets[0][2] or b"")[0] for one in of(outputs, o.SendPackets)}
-    assert successors in ({1}, {2})
+    assert successors == {1}
     assert hand.peer.role is None
 
 

@@ -4,8 +4,7 @@
 2. When the successor and a quorum are willing, that quorum proves that it reaches the successor.
    The leader sends REACH, with the successor's ID as zxid, to the successor, which opens its quorum
    port and repeats the packet. Then the other followers get REACH, and repeat it when that port has
-   answered. A follower that does not know REACH counts without a proof, and such a successor needs
-   no proof.
+   answered.
 3. The leader sends HAND_OVER with a vote for the successor, behind all its proposals, and leaves.
 
 So the successor has every transaction that the willing followers have. Discovery and
@@ -28,7 +27,7 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 PROBES: Final = 1
-"""A follower's HAND_OVER answer has this zxid if it can test its connection to the successor."""
+"""A follower's HAND_OVER answer has this zxid. Without it, a leader of 1.3.0 sends no REACH."""
 PROBE_MS: Final = 2000
 """The time limit in ms for a quorum to connect to the successor, unless tickTime is longer."""
 MOVE_WITHIN_MS: Final = 1000
@@ -110,8 +109,6 @@ class LeadershipTransfer:
 
         self._willing: dict[int, int] = {}
         """The followers that have agreed to the handover, each with its last ack at that time."""
-        self._can_probe: set[int] = set()
-        """The agreeing followers that can test their connection to the successor (REACH)."""
         self._candidate: int | None = None
         """The intended successor, whose quorum port is being tested."""
         self._candidate_asked_ms = 0
@@ -133,13 +130,11 @@ class LeadershipTransfer:
         if is_electable(self._state, handler.sid):
             handler.send((Kind.HAND_OVER, 0, None, None))
 
-    def answered(self, handler: LearnerHandler, zxid: int) -> int | None:
+    def answered(self, handler: LearnerHandler) -> int | None:
         """Record a follower's consent to a handover. Returns the successor, None if undecided."""
         if handler.sid is None or not is_electable(self._state, handler.sid):
             return None
         self._willing[handler.sid] = handler.acked
-        if zxid == PROBES:
-            self._can_probe.add(handler.sid)
         return self._advance()
 
     def _choose(self) -> int | None:
@@ -161,13 +156,11 @@ class LeadershipTransfer:
         state, successor = self._state, self._choose()
         if successor is None:
             return None
-        if self._candidate is None and successor in self._can_probe:
+        if self._candidate is None:
             self._candidate, self._candidate_asked_ms = successor, state.now_ms
             if self.stays:
                 self.deadline_ms = state.now_ms + probe_ms(state)
         candidate = self._candidate
-        if candidate is None:
-            return successor
         if self._is_reachable(candidate):
             return candidate
         self._ask_to_reach(candidate)
@@ -178,7 +171,7 @@ class LeadershipTransfer:
     def _ask_to_reach(self, candidate: int) -> None:
         """Ask the intended successor to open its quorum port, and then the others to connect."""
         listens = candidate in self._reached
-        wanted = (self._can_probe if listens else {candidate}) - self._asked
+        wanted = (set(self._willing) if listens else {candidate}) - self._asked
         for handler in self._learners.in_phase(HandlerPhase.LIVE):
             if handler.sid in wanted:
                 handler.send((Kind.REACH, candidate, None, None))
@@ -213,9 +206,7 @@ class LeadershipTransfer:
 
     def _is_reachable(self, candidate: int) -> bool:
         state = self._state
-        able = {sid for sid in self._willing if sid in self._reached or sid not in self._can_probe}
-        if state.sid in self._reached:
-            able.add(state.sid)
+        able = self._reached & {*self._willing, state.sid}
         return candidate in able and all(each.contains_quorum(able) for each in state.verifiers)
 
     # ---- 3. the end

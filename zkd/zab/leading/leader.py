@@ -375,7 +375,7 @@ class Leader:
             self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
         elif kind == Kind.HAND_OVER:
             if self._transfer is not None:
-                self._appoint(self._transfer.answered(handler, zxid))
+                self._appoint(self._transfer.answered(handler))
         elif kind == Kind.REACH:
             if self._transfer is not None:
                 self._appoint(self._transfer.reached(handler.sid, zxid))

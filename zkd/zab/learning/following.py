@@ -155,8 +155,7 @@ class Following:
             self._sync_answered()
         elif kind == Kind.HAND_OVER:  # the leader asks for willing followers (`handover.py`)
             if not self._observer:
-                probes = state.settings.election.brief_ms is not None
-                self.upstream.send((Kind.HAND_OVER, PROBES if probes else 0, None, None))
+                self.upstream.send((Kind.HAND_OVER, PROBES, None, None))
         elif kind == Kind.REACH:
             self._reach(zxid)
         else:
