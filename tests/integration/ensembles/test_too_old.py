@@ -44,7 +44,8 @@ async def test_a_member_of_1_2_0_is_named_until_it_runs_1_3_0(
 
         # Before 1.2.0, a server has not stated its settings.
         monkeypatch.setattr("zkd.ops.local.processes.SETTINGS", "missing")
-        assert_fails(run_zkd("sessions", "--data", data[2]), CODE, "1.3.0")
+        for command in ("sessions", "snapshot"):
+            assert_fails(run_zkd(command, "--data", data[2]), CODE, "1.3.0")
         assert [run_zkd("sessions", "--data", data[sid])[0] for sid in (1, 3)] == [0, 0]
 
     old, oldest = (unpack_sources(RELEASES[name], tmp_path / name) for name in ("1.2.0", "1.3.0"))

@@ -72,12 +72,14 @@ def may_be_member(config: Config) -> bool:
 
 def committed_of(config: Config) -> int | None:
     """Return a member's last committed zxid, or None unless the member serves and answers. A server
-    that is known to be standalone is not asked."""
+    that is known to be standalone is not asked. Raises OperatorError if the member is too old."""
     if not may_be_member(config):
         return None
     try:
         answers = ask(config, ("frontend",), Statistics()).values()
-    except (OperatorError, OSError, ZMQError):
+    except (OperatorError, OSError, ZMQError) as error:
+        if getattr(error, "code", "") == "release_too_old":  # its files may lack recent commits
+            raise
         return None
     return max(
         (int(answer["applied"]) for answer in answers if answer.get("serving")), default=None
