@@ -45,7 +45,7 @@ def case(
 EDITING = range(EDITED, EDITED + 20)
 MARKING = range(MARKED, MARKED + 100)
 AHEAD = range(EARLY, EARLY + 20)
-STRANGE = range(STRANGERS, STRANGERS + 40)
+STRANGE = range(STRANGERS, STRANGERS + 50)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -90,7 +90,7 @@ CASES = [
     case("offer no side connection", "heartbeats", seeds=(40003, 40056, 40087)),
     case("overlook a stalled disk", "stalled disk", seeds=(40012, 40016, 40035)),
     case("resume without a barrier", "once", seeds=(50044,)),
-    case("resume without a revalidation", "kept", seeds=(50044,)),
+    case("resume without a revalidation", "kept", seeds=(50024,)),
     case("resend without a fence", "once", seeds=(50000,)),
     case("resend everything", "once", seeds=(50012,)),
     case("resend nothing", "order", seeds=(50012,)),

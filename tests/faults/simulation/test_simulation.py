@@ -186,7 +186,7 @@ def test_connections_outlast_roles() -> None:
 def test_observers_serve_old_data() -> None:
     counts: Counter[str] = Counter()
     for seed in (
-        *range(STALE, STALE + 8),
+        *range(STALE, STALE + 10),
         *seeds_with("cut_observer", 4),
         *seeds_with("slow_observer", 4),
     ):
