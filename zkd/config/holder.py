@@ -115,7 +115,7 @@ def supervisor_at(sockets: Path) -> int | None:
 
     for pid in map(_process_at, Path(reach(sockets)).glob("storage.*")):
         with contextlib.suppress(psutil.Error):
-            parent = psutil.Process(pid).parent() if pid > 0 else None
+            parent = psutil.Process(psutil.Process(pid).ppid()) if pid > 0 else None
             if parent and " ".join(parent.cmdline()).startswith("zkd: supervisor"):
                 return parent.pid
     return None

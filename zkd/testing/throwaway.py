@@ -25,6 +25,7 @@ from typing import Any, Self
 
 import psutil
 
+from zkd.base.system.family import children
 from zkd.testing.ports import HOST, is_free, stable_ports
 
 READY_WITHIN_S = 30.0
@@ -258,12 +259,11 @@ def setting_text(value: object) -> str:
 
 def _named_children(parent: int) -> Iterator[tuple[str, int]]:
     """Yield "peer" and the ID for a running child with the title "zkd: peer [name]", and so on."""
-    with suppress(psutil.Error, OSError):
-        for child in psutil.Process(parent).children():
-            with suppress(psutil.Error, OSError):  # also raised for a zombie
-                title = " ".join(child.cmdline()).partition(" [")[0]
-                if title.startswith("zkd: "):
-                    yield title.removeprefix("zkd: "), child.pid
+    for child in children(parent):
+        with suppress(psutil.Error, OSError):  # also raised for a zombie
+            title = " ".join(child.cmdline()).partition(" [")[0]
+            if title.startswith("zkd: "):
+                yield title.removeprefix("zkd: "), child.pid
 
 
 def _runs(pid: int) -> bool:

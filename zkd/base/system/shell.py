@@ -53,10 +53,10 @@ def _end_family(process: subprocess.Popen[bytes]) -> None:
     """Send SIGTERM to the shell and its descendants, and SIGKILL to the shell if it stays."""
     import psutil
 
-    family = []
-    with suppress(psutil.Error):  # the shell has become sudo, and /proc hides it
-        family = psutil.Process(process.pid).children(recursive=True)
-    with suppress(PermissionError):
+    from zkd.base.system.family import children
+
+    family = children(process.pid, recursive=True)
+    with suppress(PermissionError):  # the shell has become sudo
         process.terminate()
     for member in family:
         with suppress(psutil.Error):
