@@ -19,10 +19,7 @@ groups:
           action: "run zkd status to see which members are up, and start the others: a majority must be able to reach each other"
           runbook: docs/runbooks/quorum-loss.md
       - alert: ZkdNoLeader
-        # The second line is for versions without zkd_accepting_writes.
-        expr: |-
-          zkd_accepting_writes == 0
-          or (rate(zkd_leaderless_seconds_total[2m]) > 0.25 unless zkd_accepting_writes)
+        expr: zkd_accepting_writes == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -48,7 +45,7 @@ groups:
       - alert: ZkdLeaderFlaps
         # Only the winner counts an election, so a flapping follower does not add to the sum.
         # increase() extrapolates: 3.5 separates three from four.
-        # The second term is for versions without zkd_failovers_total, and includes handovers.
+        # The second term is for members that run Apache ZooKeeper, and includes handovers.
         expr: |-
           sum by (job, env, ensemble) (
             increase(zkd_failovers_total[1h]) or increase(leader_unavailable_time_count[1h])) > 3.5

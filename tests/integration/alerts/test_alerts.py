@@ -177,10 +177,9 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     ensembles["stalled"] = {'zkd_audit_stalled{sink="log"}': "0x55 1xN"}
     ensembles["stalled once"] = {'zkd_audit_stalled{sink="log"}': "0x59 1"}
     expected.append(("stalled", "ZkdAuditFails"))
-    ensembles["1.1.0"] = {"leader_unavailable_time_count": FOUR}
-    expected.append(("1.1.0", "ZkdLeaderFlaps"))
-    ensembles["older"] = {"zkd_leaderless_seconds_total": "0+30xN", "up": "1xN"}
-    promtool(tmp_path, ensembles, firing([*expected, ("older", "ZkdNoLeader")]))
+    ensembles["Apache"] = {"leader_unavailable_time_count": FOUR}
+    expected.append(("Apache", "ZkdLeaderFlaps"))
+    promtool(tmp_path, ensembles, firing(expected))
 
 
 @pytest.mark.needs("prometheus")
@@ -207,16 +206,16 @@ def test_a_job_of_another_name_is_noticed(tmp_path: Path) -> None:
 
 @pytest.mark.needs("prometheus")
 def test_a_dead_ensemble_uses_its_budget_and_pages_once(tmp_path: Path) -> None:
-    """It has no metrics for 10 of 61 samples. Members of earlier versions have no such metric."""
+    """It has no metrics for 10 of 61 samples. Apache ZooKeeper has no such metric."""
     dead = {"up": "1x19 0x9 1xN", "zkd_accepting_writes": "1x19 stale _x9 1xN"}
     burn = 'round(max by (ensemble) (objective:zkd_burn:rate30d{objective="availability"}))'
     promtool(
         tmp_path,
-        {"dead": dead, "older": {"up": "1xN"}},
+        {"dead": dead, "Apache": {"up": "1xN"}},
         firing([("dead", "ZkdQuorumLost"), ("dead", "ZkdMemberDown")], minute=14),
         *(firing([], minute) for minute in range(15, 22)),
         firing([("dead", "ZkdBudgetErodes")], minute=35),
-        holds(burn, {'{ensemble="dead"}': round(10 / 61 / 0.001), '{ensemble="older"}': 0}),
+        holds(burn, {'{ensemble="dead"}': round(10 / 61 / 0.001), '{ensemble="Apache"}': 0}),
     )
 
 

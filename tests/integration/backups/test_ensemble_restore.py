@@ -21,9 +21,10 @@ from tests.harness.errors import codes_in
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.harness.words import monitor
+from zkd import testing
 from zkd.base.jute.protocol import Err, Op
 from zkd.cli import main
-from zkd.ops.local.rewriting import AGAIN
+from zkd.ops.local.rewriting import AGAIN, BATCH_PARTS
 from zkd.plugins.formats import ZkdFormat
 from zkd.testing.throwaway import Server
 
@@ -194,6 +195,19 @@ def paths(taken: Path) -> set[str]:
     found = {node.path for node in source.nodes()}
     source.close()
     return found
+
+
+def test_nothing_is_written_if_a_znode_exceeds_the_request_size(ensemble: Ensemble) -> None:
+    with testing.server(SETTINGS | {"jute.maxbuffer": 4 << 20}) as other:
+        client = other.client()
+        for number in range(2 * BATCH_PARTS):
+            client.create(f"/a-{number}")
+        client.create("/z", bytes(2 << 20))
+        taken = snapshot(other)
+    one = ensemble.servers[1]
+    assert restore(one, taken, "?other_ensemble=true").status == 500
+    until(lambda: "too_large" in codes_in(one.log.read_text()))
+    assert ensemble.client(1).exists("/a-0") is None
 
 
 def test_nobody_but_the_server_itself_may_rewrite(ensemble: Ensemble) -> None:
