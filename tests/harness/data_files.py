@@ -58,6 +58,13 @@ def compress(path: Path) -> Path:
     return packed
 
 
+def flip(path: Path, at: int) -> None:
+    """Damage one bit of the byte at this offset."""
+    content = bytearray(path.read_bytes())
+    content[at] ^= 0x10
+    path.write_bytes(content)
+
+
 def verify(path: Path, scratch: Path, settings: TreeSettings) -> list[str]:
     """Return what is wrong with a snapshot."""
     config = {"extendedTypesEnabled": str(settings.extended_types_enabled)}

@@ -20,8 +20,6 @@ from zkd.ops.local.processes import ask
 from zkd.server.storage.warnings import EarlyWarnings, low_water
 from zkd.testing.throwaway import Server
 
-ROOT = Path(__file__).parents[3]
-
 
 def server_of_two(folder: Path) -> Server:
     """With the folder of sockets where the command line finds it: beside the data's default."""

@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -19,7 +19,6 @@ from zkd.testing.ports import HOST, stable_ports
 
 CONF = Path(__file__).resolve().parents[3] / "conf"
 WITHIN_S = 60.0
-Settings = Mapping[str, str]
 
 
 def settings_here(sample: Path, folder: Path) -> list[dict[str, str]]:

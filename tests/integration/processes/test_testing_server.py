@@ -19,7 +19,6 @@ from zkd.testing.throwaway import Server, ServerFailed
 
 pytestmark = pytest.mark.unforked
 
-WITHIN_S = 20.0
 ROOT = Path(zkd.__file__).resolve().parents[1]
 
 

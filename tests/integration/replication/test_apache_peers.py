@@ -40,7 +40,6 @@ from zkd.tree.state import TreeState
 
 pytestmark = pytest.mark.needs("apache")
 
-LOCAL = "127.0.0.1"
 TREE = TreeSettings(extended_types_enabled=True)
 SETTINGS = StorageSettings(tree=TREE, reserve_bytes=0, log_wal_bytes=65536)
 NOBODY = -(1 << 63)

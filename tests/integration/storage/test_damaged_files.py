@@ -25,6 +25,7 @@ import pytest
 from kazoo.exceptions import DataInconsistency, RolledBackError
 
 from tests.harness import process_tree, wire
+from tests.harness.data_files import flip
 from tests.harness.errors import assert_facts, codes_in
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -126,12 +127,6 @@ def used(wal: Path) -> int:
     while content[at + 8 : at + 16] == salt:
         at += FRAME
     return at
-
-
-def flip(path: Path, at: int) -> None:
-    content = bytearray(path.read_bytes())
-    content[at] ^= 0x10
-    path.write_bytes(content)
 
 
 def find(path: Path, text: bytes) -> int:

@@ -22,7 +22,6 @@ from tests.project.installs.containers import WITHIN_S, Image
 from tests.project.installs.kubelet import MANIFEST, NAMESPACE, Kubelet
 from tests.project.installs.run import ROOT
 
-TOOLS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "openssl")
 pytestmark = [
     pytest.mark.needs("image"),
     pytest.mark.needs("kubernetes", "helm"),

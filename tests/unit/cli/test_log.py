@@ -344,7 +344,6 @@ def test_stats(
 
 # -- zkd snapshot dump, zkd snapshot compare -------------------------------------------------------
 
-EMPTY = VECTORS / "standalone-snapshot.0"
 FULL = VECTORS / "standalone-snapshot.13"
 EVIL = "/\x1b[2J\n\u202e"
 

@@ -22,7 +22,6 @@ from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.plugins import loader
 
 ROOT = Path(__file__).parents[3]
-DOCUMENT = ROOT / "docs" / "configuration.md"
 STANDALONE = ROOT / "conf" / "standalone.cfg"
 
 REFERENCE = (Path(__file__).parent / "reference_keys.txt").read_text().split()

@@ -7,7 +7,6 @@ import socket
 import stat
 import threading
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,6 +17,7 @@ import pytest
 import zkd_audit_json
 import zkd_audit_log as audit
 import zkd_audit_syslog
+from tests.harness.waiting import until
 from zkd.base.system import rights
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import PluginFaults, Provenance
@@ -53,13 +53,6 @@ class Sink(AuditSink):
 
 def loaded(sink: AuditSink) -> Loaded[AuditSink]:
     return Loaded(Provenance(f"audit.{sink.name}", "acme", "1"), sink)
-
-
-def await_(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < end, "not in time"
-        time.sleep(0.002)
 
 
 def has(sink: Sink, events: int) -> bool:
@@ -99,7 +92,7 @@ def test_a_transaction_beyond_the_queue_is_kept_and_writes_wait_for_it() -> None
     dispatcher.tick(STALL_S / 2)
     assert not dispatcher.admits_write(0)
     sink.gate.set()
-    await_(lambda: dispatcher.admits_write(0))
+    until(lambda: dispatcher.admits_write(0))
     dispatcher.stop(DEADLINE_S)
     assert (len(sink.seen), dispatcher.dropped) == (1000, 0)
 
@@ -119,7 +112,7 @@ def test_writes_get_half_of_the_rate_of_a_sink_that_lags() -> None:
         dispatcher.emit(EVENT)
     assert not dispatcher.admits_write(0)
     turns.release(20)
-    await_(lambda: dispatcher.admits_write(9))
+    until(lambda: dispatcher.admits_write(9))
     assert not dispatcher.admits_write(10)
     for _ in range(10):
         dispatcher.emit(EVENT)
@@ -137,14 +130,14 @@ def test_a_sink_that_blocks_loses_its_own_events_only_and_that_is_counted() -> N
     dispatcher = AuditDispatcher(sinks, faults=faults, queue_bytes=room, on_drop=dropped.add)
     for n in range(50):
         dispatcher.emit(replace(EVENT, znode=f"/{n}"))
-        await_(partial(has, good, n + 1))
+        until(partial(has, good, n + 1))
         dispatcher.tick(STALL_S)
-    await_(lambda: dispatcher.stalled() == {"blocked": 1, "good": 0})
+    until(lambda: dispatcher.stalled() == {"blocked": 1, "good": 0})
     assert dispatcher.admits_write(0)
     assert dropped.values == {"blocked": 40, "good": 0}
     assert faults.counts == {("audit.blocked", "dropped"): 40}
     blocked.gate.set()
-    await_(lambda: dispatcher.stalled() == {"blocked": 0, "good": 0})
+    until(lambda: dispatcher.stalled() == {"blocked": 0, "good": 0})
     dispatcher.stop(DEADLINE_S)
     assert len(blocked.seen) == 10
 
@@ -154,7 +147,7 @@ def test_a_sink_that_raises_is_counted_and_asked_again() -> None:
     sink.fails = True
     dispatcher = AuditDispatcher([loaded(sink)], faults=faults)
     dispatcher.emit(EVENT)
-    await_(lambda: faults.counts == {("audit.test", "raised"): 1})
+    until(lambda: faults.counts == {("audit.test", "raised"): 1})
     sink.fails = False
     dispatcher.emit(EVENT)
     dispatcher.stop(DEADLINE_S)

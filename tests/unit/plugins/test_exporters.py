@@ -7,7 +7,6 @@ import re
 import socket
 import ssl
 import threading
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -19,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import zkd_metrics_prometheus as prometheus
 import zkd_metrics_statsd as statsd
 from tests.harness.certificates import Authority
+from tests.harness.waiting import until
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
 from zkd.plugins.guard import PluginFaults, Provenance
@@ -55,13 +55,6 @@ def loaded(exporter: MetricsExporter) -> Loaded[MetricsExporter]:
     return Loaded(Provenance(f"metrics.{exporter.name}", "acme", "1"), exporter)
 
 
-def await_(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < end, "not in time"
-        time.sleep(0.002)
-
-
 def test_an_exporter_that_fails_is_started_again_and_cleared_away_before(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -69,7 +62,7 @@ def test_an_exporter_that_fails_is_started_again_and_cleared_away_before(
     exporter, faults = Exporter(failures=2), PluginFaults()
     runner = ExporterRunner([loaded(exporter)], list, faults=faults)
     runner.start()
-    await_(lambda: exporter.calls.count("start") == 3)
+    until(lambda: exporter.calls.count("start") == 3)
     runner.stop(DEADLINE_S)
     assert exporter.calls == ["start", "stop", "start", "stop", "start", "stop"]
     assert faults.counts == {("metrics.test", "raised"): 2}
@@ -80,7 +73,7 @@ def test_one_that_blocks_holds_up_no_other_and_is_named_when_it_does_not_stop() 
     blocked.gate.clear()
     runner = ExporterRunner([loaded(blocked), loaded(good)], list, faults=faults)
     runner.start()
-    await_(lambda: good.calls == ["start"])
+    until(lambda: good.calls == ["start"])
     runner.stop(1.0)
     assert good.calls == ["start", "stop"]
     assert faults.counts == {("metrics.blocked", "late"): 1}
@@ -231,7 +224,7 @@ def test_silent_connections_take_a_bounded_number_of_threads(
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as answer:
             assert b"avg_latency" in answer.read()
-        await_(lambda: threading.active_count() <= before + prometheus.SCRAPERS_MAX)
+        until(lambda: threading.active_count() <= before + prometheus.SCRAPERS_MAX)
     finally:
         for connection in silent:
             connection.close()

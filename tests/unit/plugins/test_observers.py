@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.harness.errors import raises
+from tests.harness.waiting import until
 from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
@@ -68,13 +68,6 @@ class Recorder(CommitObserver):
         self.closed = True
 
 
-def await_(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < end, "not in time"
-        time.sleep(0.002)
-
-
 Run = Callable[..., ObserverRunner]
 
 
@@ -111,9 +104,9 @@ def test_all_commits_come_in_order_in_batches(run: Run, monkeypatch: pytest.Monk
     observer = Recorder()
     runner = run(Log(*range(1, 101)), observer)
     runner.committed(60)
-    await_(lambda: len(observer.seen) == 60)
+    until(lambda: len(observer.seen) == 60)
     runner.committed(100)
-    await_(lambda: len(observer.seen) == 100)
+    until(lambda: len(observer.seen) == 100)
     assert observer.seen == list(range(1, 101))
 
 
@@ -128,7 +121,7 @@ def test_a_transaction_that_cannot_be_decoded_is_a_gap(
     observer = Recorder()
     monkeypatch.setattr(f"{MODULE}.decode", decode_most)
     run(Log(1, 2, 3, 4, 5), observer, upto=5)
-    await_(lambda: observer.seen == [1, 2, 5])
+    until(lambda: observer.seen == [1, 2, 5])
     reason = "a transaction cannot be decoded: no record"
     assert observer.gaps == [(2, 3, reason), (3, 4, reason)]
 
@@ -137,7 +130,7 @@ def test_what_is_not_committed_is_not_handed_over(run: Run) -> None:
     observer = Recorder()
     runner = run(Log(1, 2, 3), observer)
     runner.committed(2)
-    await_(lambda: observer.seen == [1, 2])
+    until(lambda: observer.seen == [1, 2])
     runner.committed(1)
     runner.stop(DEADLINE_S)
     assert observer.seen == [1, 2]
@@ -155,16 +148,16 @@ def test_without_a_cursor_an_observer_begins_with_what_comes_next(run: Run) -> N
     observer = Recorder(from_oldest=False)
     runner = run(Log(1, 2, 3), observer, upto=2)
     runner.committed(3)
-    await_(lambda: observer.seen == [3])
+    until(lambda: observer.seen == [3])
 
 
 def test_an_observer_goes_on_behind_its_cursor_after_a_restart(run: Run, tmp_path: Path) -> None:
     log = Log(1, 2, 3)
     run(log, Recorder()).committed(2)
-    await_(lambda: cursor(tmp_path) == LogCursor(2))
+    until(lambda: cursor(tmp_path) == LogCursor(2))
     again = Recorder()
     run(log, again, upto=3)
-    await_(lambda: again.seen == [3])
+    until(lambda: again.seen == [3])
 
 
 def test_a_batch_is_handed_over_again_until_it_is_taken(run: Run, tmp_path: Path) -> None:
@@ -173,10 +166,10 @@ def test_a_batch_is_handed_over_again_until_it_is_taken(run: Run, tmp_path: Path
     faults = PluginFaults()
     runner = run(Log(1, 2), observer, faults=faults)
     runner.committed(2)
-    await_(lambda: observer.seen == [1, 2])
+    until(lambda: observer.seen == [1, 2])
     assert faults.counts == {("observer.recorder", "raised"): 3}
     assert observer.calls == 4
-    await_(lambda: cursor(tmp_path) == LogCursor(2))
+    until(lambda: cursor(tmp_path) == LogCursor(2))
 
 
 def test_a_batch_that_was_not_taken_comes_again_after_a_restart(run: Run, tmp_path: Path) -> None:
@@ -184,12 +177,12 @@ def test_a_batch_that_was_not_taken_comes_again_after_a_restart(run: Run, tmp_pa
     observer.failures = 1_000_000
     runner = run(Log(1, 2), observer)
     runner.committed(2)
-    await_(lambda: observer.calls > 3)
+    until(lambda: observer.calls > 3)
     runner.stop(DEADLINE_S)
     assert cursor(tmp_path) == LogCursor(0)
     again = Recorder()
     run(Log(1, 2), again, upto=2)
-    await_(lambda: again.seen == [1, 2])
+    until(lambda: again.seen == [1, 2])
 
 
 def test_one_observer_that_blocks_or_fails_holds_up_no_other(run: Run) -> None:
@@ -198,13 +191,13 @@ def test_one_observer_that_blocks_or_fails_holds_up_no_other(run: Run) -> None:
     failing.failures = 1_000_000
     runner = run(Log(*range(1, 50)), blocked, failing, good)
     runner.committed(49)
-    await_(lambda: len(good.seen) == 49)
-    await_(lambda: blocked.calls == 1)
-    await_(lambda: failing.calls > 1)
+    until(lambda: len(good.seen) == 49)
+    until(lambda: blocked.calls == 1)
+    until(lambda: failing.calls > 1)
     assert blocked.seen == failing.seen == []
-    await_(lambda: runner.handled() == {"blocked": 0, "failing": 0, "good": 49})
+    until(lambda: runner.handled() == {"blocked": 0, "failing": 0, "good": 49})
     blocked.gate.set()
-    await_(lambda: len(blocked.seen) == 49)
+    until(lambda: len(blocked.seen) == 49)
 
 
 def test_one_that_does_not_end_is_left_behind_and_named(run: Run) -> None:
@@ -213,7 +206,7 @@ def test_one_that_does_not_end_is_left_behind_and_named(run: Run) -> None:
     faults = PluginFaults()
     runner = run(Log(1), observer, faults=faults)
     runner.committed(1)
-    await_(lambda: observer.calls == 1)
+    until(lambda: observer.calls == 1)
     runner.stop(0.01)
     assert faults.counts == {("observer.recorder", "late"): 1}
     observer.gate.set()
@@ -224,7 +217,7 @@ def test_an_observer_is_told_what_the_purge_has_taken_from_it(run: Run) -> None:
     log.purged = 6
     observer = Recorder()
     run(log, observer).committed(8)
-    await_(lambda: observer.seen == [7, 8])
+    until(lambda: observer.seen == [7, 8])
     assert [(*span, "purged" in why) for *span, why in observer.gaps] == [(0, 6, True)]
 
 
@@ -237,13 +230,13 @@ def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> No
     log, observer = Log(7, 8, 11), Overtaken()
     log.purged = 2
     runner = run(log, observer, upto=8)
-    await_(lambda: observer.seen == [7, 8])
+    until(lambda: observer.seen == [7, 8])
     assert [gap[:2] for gap in observer.gaps] == [(0, 2), (2, 4), (4, 6)]
     [record] = caplog.records
     assert (record.levelname, "log.retain" in record.message) == ("ERROR", True)
     log.purged = 10
     runner.committed(11)
-    await_(lambda: observer.seen == [7, 8, 11])
+    until(lambda: observer.seen == [7, 8, 11])
     assert len(caplog.records) == 2, "it had caught up in between"
 
 
@@ -251,7 +244,7 @@ def test_damage_is_a_gap(run: Run) -> None:
     log, observer = Log(7), Recorder()
     log.fail = RowsDamaged(6)
     run(log, observer, upto=7)
-    await_(lambda: observer.seen == [7])
+    until(lambda: observer.seen == [7])
     assert [(*span, "damaged" in why) for *span, why in observer.gaps] == [(0, 6, True)]
 
 
@@ -259,19 +252,19 @@ def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:
     log, observer = Log(7), Recorder()
     log.fail = LogPurged(6, by_snapshot=True)
     run(log, observer, upto=7)
-    await_(lambda: observer.seen == [7])
+    until(lambda: observer.seen == [7])
     assert [(*span, "snapshot" in why) for *span, why in observer.gaps] == [(0, 6, True)]
     assert [record.levelname for record in caplog.records] == ["WARNING"]
 
 
 def test_a_cursor_of_another_history_is_not_used(run: Run, tmp_path: Path) -> None:
     run(Log(1, 2, 3), Recorder(), history="a").committed(3)
-    await_(lambda: cursor(tmp_path) == LogCursor(3, "a"))
+    until(lambda: cursor(tmp_path) == LogCursor(3, "a"))
     again = Recorder()
     run(Log(1, 2), again, upto=2, history="b")
-    await_(lambda: again.seen == [1, 2])
+    until(lambda: again.seen == [1, 2])
     assert [(*span, "replaced" in why) for *span, why in again.gaps] == [(3, 0, True)]
-    await_(lambda: cursor(tmp_path) == LogCursor(2, "b"))
+    until(lambda: cursor(tmp_path) == LogCursor(2, "b"))
 
 
 def test_a_damaged_cursor_is_reported_and_replaced(run: Run, tmp_path: Path) -> None:
@@ -280,7 +273,7 @@ def test_a_damaged_cursor_is_reported_and_replaced(run: Run, tmp_path: Path) -> 
     (folder / "recorder.cursor").write_text("rubbish")
     observer, faults = Recorder(), PluginFaults()
     run(Log(1), observer, upto=1, faults=faults)
-    await_(lambda: observer.seen == [1])
+    until(lambda: observer.seen == [1])
     assert faults.counts == {("observer.recorder", "cursor"): 1}
 
 
@@ -288,7 +281,7 @@ def test_a_log_that_cannot_be_read_is_asked_again(run: Run) -> None:
     log, observer, faults = Log(1), Recorder(), PluginFaults()
     log.fail = OSError("disk")
     run(log, observer, faults=faults).committed(1)
-    await_(lambda: observer.seen == [1])
+    until(lambda: observer.seen == [1])
     assert faults.counts == {("observer.recorder", "log"): 1}
 
 
@@ -298,14 +291,14 @@ def test_a_cursor_that_cannot_be_written_costs_repetition_not_progress(
     (tmp_path / "cursors" / ".recorder.cursor.new").mkdir(parents=True)
     observer, faults = Recorder(), PluginFaults()
     run(Log(1, 2), observer, faults=faults).committed(2)
-    await_(lambda: observer.seen == [1, 2])
-    await_(lambda: ("observer.recorder", "cursor") in faults.counts)
+    until(lambda: observer.seen == [1, 2])
+    until(lambda: ("observer.recorder", "cursor") in faults.counts)
 
 
 def test_two_observers_of_one_name_would_share_a_cursor_so_the_second_is_refused(run: Run) -> None:
     first, second, faults = Recorder(), Recorder(), PluginFaults()
     run(Log(1), first, second, faults=faults).committed(1)
-    await_(lambda: first.seen == [1])
+    until(lambda: first.seen == [1])
     assert second.seen == []
     assert faults.counts == {("observer.recorder", "hook"): 1}
 
@@ -351,5 +344,5 @@ def test_a_gap_of_the_built_in_counter_is_no_error(run: Run, caplog) -> None:
     log, observer = Log(7, 8), Recorder("commit_counter")
     log.purged = 6
     run(log, observer, upto=8)
-    await_(lambda: observer.seen == [7, 8])
+    until(lambda: observer.seen == [7, 8])
     assert (len(observer.gaps), caplog.records) == (1, [])

@@ -11,6 +11,7 @@ import apsw
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
 
+from tests.harness.data_files import flip
 from tests.harness.errors import assert_facts, raises
 from zkd.base.errors import OperatorError
 from zkd.storage.database import PAGE_BYTES, open_writer
@@ -74,12 +75,6 @@ def image(tmp_path: Path) -> Image:
         engine.append(txns[-1:])
     assert engine.log.wal_frames < 40, "the WAL was started again"
     return killed(tmp_path, engine, model, txns)
-
-
-def flip(path: Path, at: int) -> None:
-    content = bytearray(path.read_bytes())
-    content[at] ^= 0x10
-    path.write_bytes(content)
 
 
 def verdict(folder: Path, image: Image, settings: StorageSettings = NO_RESERVE) -> str:

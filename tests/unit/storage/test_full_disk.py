@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from storage_model import SMALL, Model, dump, expected, open_engine
 
-from tests.harness.disks import mounted
+from tests.harness.disks import fill, mounted
 from tests.harness.errors import raises
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogFull
@@ -36,19 +36,6 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     folder.mkdir()
     with mounted(folder, 8):
         yield folder
-
-
-def fill(folder: Path) -> Path:
-    """Use all the room that is left."""
-    ballast = folder / "ballast"
-    with ballast.open("ab", buffering=0) as out:
-        for size in (65536, 4096):
-            try:
-                while True:
-                    out.write(bytes(size))
-            except OSError:
-                continue
-    return ballast
 
 
 def write_until_full(engine: Engine, model: Model) -> Model:

@@ -175,11 +175,17 @@ def test_a_receiver_without_free_descriptors_gets_all_by_the_socket(
     out.close()
 
 
-def test_a_receiver_that_takes_nothing_blocks_nobody(bus: Bus) -> None:
-    receiver, sender = bus.inbox("peer"), bus.inbox("frontend 1")
-    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
+@pytest.mark.parametrize(
+    ("send", "source", "target"),
+    [("send_frame", "frontend 1", "peer"), ("send_unheard", "peer", "frontend 1")],
+)
+def test_a_receiver_that_takes_nothing_blocks_nobody(
+    bus: Bus, send: str, source: str, target: str
+) -> None:
+    receiver, sender = bus.inbox(target), bus.inbox(source)
+    out = StreamOutbox(sender, bus.folder, target, LAUNCH)
     for number in range(500):
-        out.send_frame(marshal.dumps((number, bytes(10_000))))
+        getattr(out, send)(marshal.dumps((number, bytes(10_000))))
     found = 0
     while found < 500:
         frame = receiver.recv(0.05)
@@ -208,22 +214,6 @@ def test_an_unheard_message_wakes_nobody_and_comes_before_what_follows(bus: Bus)
     out.close()
     assert not receiver.recv(0.01)
     other.close()
-
-
-def test_unheard_messages_that_fill_the_stream_are_read(bus: Bus) -> None:
-    receiver, sender = bus.inbox("frontend 1"), bus.inbox("peer")
-    out = StreamOutbox(sender, bus.folder, "frontend 1", LAUNCH)
-    for number in range(500):
-        out.send_unheard(marshal.dumps((number, bytes(10_000))))
-    found = 0
-    while found < 500:
-        frame = receiver.recv(0.05)
-        if frame:
-            assert marshal.loads(frame)[0] == found
-            found += 1
-        else:
-            sender.recv()
-    out.close()
 
 
 def test_two_senders_at_once_keep_their_own_order(bus: Bus) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import apsw
 import pytest
 
+from tests.harness.data_files import flip
 from tests.harness.errors import raises
 from tests.unit.ops.archive.archives import NAME
 from tests.unit.ops.archive.machines import EMPTY, Machine, history_of, named
@@ -99,12 +100,6 @@ def put_tree(folder: Path, plain: Path) -> None:
 def rows_at(folder: Path, zxid: int, below: str, shown: str = "") -> list[Row]:
     with past_tree(history_of(folder).find(Moment(zxid)), below, lambda *_: None) as tree:
         return list(subtree(tree, shown or below))
-
-
-def flip(file: Path, at: int) -> None:
-    content = bytearray(file.read_bytes())
-    content[at] ^= 0x10
-    file.write_bytes(content)
 
 
 @pytest.mark.parametrize("top", ["/a", "/a/b", "/a/b/old", "/é", DEEP[:-2], "/rest", "/none"])
