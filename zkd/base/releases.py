@@ -10,7 +10,9 @@ from zkd.base.errors import Reason
 OLDEST: Final = (1, 3, 0)
 """The oldest release that may be a member beside this one, or a server for its commands. It is the
 previous release, because the tests upgrade only from there."""
-UPGRADE_FIRST: Final = f"upgrade it to {'.'.join(map(str, OLDEST))} first"
+_OLDEST: Final = ".".join(map(str, OLDEST))
+UPGRADE_FIRST: Final = f"upgrade it to {_OLDEST} first"
+UPGRADE_NEXT: Final = f"Continue to this release only when no member is older than {_OLDEST}."
 _RELEASE: Final = re.compile(r"-zkd-((\d{1,9})\.(\d{1,9})\.(\d{1,9})[\w.+-]{0,40})")
 
 

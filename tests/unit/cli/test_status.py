@@ -12,6 +12,7 @@ from tests.harness.servers import free_port
 from tests.harness.words import NOT_ALLOWED, SRVR, answering
 from zkd import cli
 from zkd.base.errors import OperatorError
+from zkd.base.releases import UPGRADE_FIRST, UPGRADE_NEXT
 from zkd.base.units import duration
 from zkd.cli.status import rows
 from zkd.ops.client import server_status
@@ -163,6 +164,15 @@ def test_what_is_said_of_a_server_that_does_not_do_all(
     assert ([server["code"]] if status else server["problems_codes"]) == codes
     assert_facts(shown, fact, server["error"] or "", *server.get("problems", ()))
     assert ("no writes" in shown) == (server["serving"] and bool(status))
+
+
+def test_the_advice_for_an_old_server_covers_all_members(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    with answering({"srvr": SRVR.replace("1.3.0", "1.2.0")}) as address:
+        assert cli.main(["status", address, "--json"]) == 0
+    (server,) = json.loads(capsys.readouterr().out)["servers"]
+    assert_facts(server["problems"][0], UPGRADE_FIRST, UPGRADE_NEXT)
 
 
 def test_many_servers_fit_into_a_terminal() -> None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.attempts import Attempts
 from zkd.base.errors import NO_REASON, Reason
+from zkd.base.releases import UPGRADE_NEXT
 from zkd.base.units import duration, size
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
@@ -204,8 +205,8 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
             action = "Add that server, or stop it. TLS or SASL between servers keeps strangers out."
             yield Problem(WARNING, "unlisted_server", f"{complaint.capitalize()}.", action, None)
         elif code == "release_too_old":
-            action = "Then upgrade it to this release."
-            yield Problem(WARNING, "release_too_old", f"{complaint.capitalize()}.", action, None)
+            text = f"{complaint.capitalize()}."
+            yield Problem(WARNING, "release_too_old", text, UPGRADE_NEXT, None)
         else:
             text = f"The server reports that {complaint}."
             yield Problem(
