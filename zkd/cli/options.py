@@ -403,6 +403,10 @@ def _target(values: dict[str, Any], *, new_data: bool = False) -> Target:
         raise click.UsageError("specify the server only once, either as SERVER or with --server")
     if named and data is not None and not new_data:
         raise click.UsageError("specify either SERVER or --data, not both")
+    if data is not None and os.path.isfile(data):  # noqa: PTH113 - is_file can raise
+        raise click.UsageError(
+            printable(f"--data takes a directory, but {data} is a file: specify it with -s")
+        )
     connection = {}
     if "any_host" in values:
         connection = {name: values.pop(name) for name in ("ca", "cert", "auth", "password_file")}

@@ -132,3 +132,12 @@ def test_root_leaves_files_that_their_user_can_open(
     assert run(capsys, "restore", snapshot, "--data", data, "--replace")[0] == 0
     assert run(capsys, "check", "--data", data, "--accept-log-end")[0] == 0
     assert {path.stat().st_uid for path in data.iterdir()} == {NOBODY}
+
+
+@pytest.mark.parametrize("command", ["history /a", "log dump", "snapshot dump", "check"])
+def test_a_file_is_no_data_directory(
+    command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "zoo.cfg"
+    config.write_text(f"dataDir={tmp_path}\n")
+    assert_fails(run(capsys, *command.split(), "--data", config), "usage", "--data", config)
