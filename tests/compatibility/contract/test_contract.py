@@ -13,11 +13,12 @@ from typing import Any
 
 import pytest
 
+import zkd
 from tests.compatibility.contract import surface
 from tests.compatibility.contract.record import RECORD, RELEASES, ROOT
 from tests.compatibility.contract.surface import Surface
 from tests.project.generate import CODES, DOCS
-from zkd.base import installation
+from zkd.base import installation, releases
 from zkd.telemetry.status.problems import EVENT_LIMITS, RATE_LIMITS
 
 PROMISED: Surface = json.loads(RECORD.read_text())
@@ -131,6 +132,13 @@ def test_the_record_is_of_the_last_release() -> None:
     newest = re.findall(r"^## (\S+)", CHANGELOG, re.MULTILINE)[:2]
     assert PROMISED["version"] == [*RELEASES][-1], "see Releases in CONTRIBUTING.md"
     assert PROMISED["version"] in newest, "see Releases in CONTRIBUTING.md"
+
+
+def test_a_new_version_works_with_the_previous_release() -> None:
+    """Only upgrades from that release are tested. A recorded version has passed this test."""
+    if zkd.__version__ not in RELEASES:
+        assert ".".join(map(str, releases.OLDEST)) == [*RELEASES][-1]
+    assert ".".join(map(str, releases.OLDEST)) in [*RELEASES][-2:]
 
 
 def test_imports_of_the_manual() -> None:
