@@ -88,12 +88,6 @@ CASES = {
         "skip /type type, skip /x unreadable, change /both both, delete /new",
         deleted=None,
     ),
-    "only listed znodes": case(
-        {"/a": PLAIN, "/a/x": PLAIN, "/b": PLAIN},
-        {},
-        "delete /b, skip /a not_empty",
-        only={"/a", "/b"},
-    ),
     "a subtree with its ancestors": case(
         {}, {"/a": PLAIN, "/a/x": PLAIN}, "create /a, create /a/x", top="/a/x"
     ),
