@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 WAIT_MAX_S: Final = 2_147_483
@@ -33,6 +34,11 @@ def duration(ms: float) -> str:
     ]
     first = next((i for i, (count, _) in enumerate(parts) if count), 3)
     return " ".join(f"{count} {unit}" for count, unit in parts[first : first + 2])
+
+
+def java_date(unix_ms: int) -> str:
+    """Return a time as java.util.Date prints it, in the local time zone."""
+    return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(unix_ms / 1000))
 
 
 def plural(number: int, noun: str) -> str:

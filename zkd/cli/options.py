@@ -20,7 +20,7 @@ import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
-from zkd.cli import streams
+from zkd.cli import streams, terminal
 from zkd.config import kinds
 from zkd.ops.client.access import PASSWORD
 from zkd.ops.client.profile import VARIABLE, named_profile
@@ -389,10 +389,6 @@ def server(
     return decorate
 
 
-def _warn(text: str) -> None:
-    click.echo(printable(f"zkd: warning: {text}"), err=True)
-
-
 def _target(values: dict[str, Any], *, new_data: bool = False) -> Target:
     """Take the values that `server` has declared out of a command's parameters."""
     named = [
@@ -420,8 +416,8 @@ def _target(values: dict[str, Any], *, new_data: bool = False) -> Target:
     needs_profile = connection or (data is None and not any(map(os.path.lexists, named)))
     return Target(
         given=next(iter(named), None),
-        named=named_profile(profile, _warn) if needs_profile else None,
-        warn=_warn,
+        named=named_profile(profile, terminal.warn) if needs_profile else None,
+        warn=terminal.warn,
         data=data,
         log_dir=values.pop("log_dir"),
         **connection,

@@ -20,7 +20,7 @@ import click
 
 from zkd.base.escape import printable
 from zkd.base.jute.codec import wrap_int
-from zkd.base.jute.protocol import CreateMode, Err, WatcherType
+from zkd.base.jute.protocol import CreateMode, Err, WatcherType, letters
 from zkd.base.jute.records import ACL, WORLD_ALL, Stat
 from zkd.cli import streams
 from zkd.cli.shell_follow import FollowingShell, states
@@ -38,12 +38,12 @@ from zkd.ops.client.text import (
     data_object,
     json_line,
     parse_acl,
-    permissions,
     some_of,
     stat_object,
 )
+from zkd.tree.paths import CONFIG, QUOTA
+from zkd.tree.quota import render
 
-CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
 REMOVAL_MAX = 10_000
 """The most znodes that deleteall deletes by one recursive removal, which delays other writes."""
@@ -261,13 +261,13 @@ def get_acl(shell: Surroundings, a: Arguments) -> None:
     acl, znode_stat = shell.client.get_acl(path)
     if shell.as_json:
         rows = [
-            {"scheme": e.id.scheme, "id": e.id.id, "permissions": permissions(e.perms)} for e in acl
+            {"scheme": e.id.scheme, "id": e.id.id, "permissions": letters(e.perms)} for e in acl
         ]
         _answer(shell, {"path": path, "acl": rows, "stat": stat_object(znode_stat)})
         return
     for entry in acl:
         scheme, ident = printable(entry.id.scheme or ""), printable(entry.id.id or "")
-        shell.out(f"'{scheme},'{ident}\n: {permissions(entry.perms)}")
+        shell.out(f"'{scheme},'{ident}\n: {letters(entry.perms)}")
     _show_stat(shell, a, znode_stat)
 
 
@@ -314,7 +314,7 @@ def why(shell: Surroundings, a: Arguments) -> None:
 @command("config", "[-c] [-w] [-s]", "cws", most=0, reads=True)
 def config(shell: Surroundings, a: Arguments) -> None:
     """Show the ensemble's configuration; -c: as a connect string."""
-    data, znode_stat = shell.client.get(CONFIG_NODE, a.has("w"))
+    data, znode_stat = shell.client.get(CONFIG, a.has("w"))
     text = "null" if data is None else data.decode("utf-8", "replace")
     shown = client_config(text) if a.has("c") else text
     _answer(shell, {"config": text, "stat": stat_object(znode_stat)}, shown)
@@ -608,8 +608,8 @@ def list_quota(shell: Surroundings, a: Arguments) -> None:
     path = check_path(a.words[0])
     shell.err(f"absolute path is {quotas.limits_path(path)}")
     limits, stats = quotas.limits_and_usage(shell.client, path)
-    quota = f"Output quota for {path} {quotas.format_track(limits)}"
-    usage = f"Output stat for {path} {quotas.format_track(stats)}"
+    quota = f"Output quota for {path} {render(limits).decode()}"
+    usage = f"Output stat for {path} {render(stats).decode()}"
     _answer(shell, {"path": path, "limits": limits, "usage": stats}, quota, usage)
 
 
@@ -618,8 +618,8 @@ def set_quota(shell: Surroundings, a: Arguments) -> None:
     """Limit the znodes (-n, -N) or bytes (-b, -B) in a subtree. -n and -b are soft limits, which
     only warn; -N and -B are hard limits."""
     path = check_path(a.words[0])
-    if path.startswith(quotas.ROOT):
-        raise Tolerated(f"cannot set a quota under the path: {quotas.ROOT}")
+    if path.startswith(QUOTA):
+        raise Tolerated(f"cannot set a quota under the path: {QUOTA}")
     for what, used in quotas.set_limits(shell.client, path, _wanted(a)).items():
         shell.out(f"[Warning]: the {what} quota you create is less than the existing {what}:{used}")
 

@@ -6,12 +6,11 @@ The formats are zkCli's (org.apache.zookeeper.cli, ZooKeeperMain, StatPrinter).
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterable, Mapping
 
 from zkd.base.escape import printable
 from zkd.base.jute.records import Stat
-from zkd.base.units import hexadecimal
+from zkd.base.units import hexadecimal, java_date
 from zkd.ops.client.text import NotSent
 
 _WORD = re.compile(r"""\s*([^"']\S*|"[^"]*"|'[^']*')\s*""")
@@ -125,11 +124,6 @@ def stat_lines(stat: Stat) -> list[str]:
         f"dataLength = {stat.dataLength}",
         f"numChildren = {stat.numChildren}",
     ]
-
-
-def java_date(unix_ms: int) -> str:
-    """Return a time as java.util.Date prints it, in the local time zone."""
-    return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(unix_ms / 1000))
 
 
 def java_list(items: Iterable[str]) -> str:

@@ -158,8 +158,8 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
     if asks:
         options.confirm("Undo this?", "add --yes to carry out this plan")
     with live.prepared(past, request) as job:
-        if not yes:
-            undoing.require_unchanged(preview.plan, job.plan, request.below)
+        if not yes and job.plan.digest != preview.plan.digest:
+            raise undoing.outdated(request.below)
         restore_live.carry_out(job, as_json, undo_text.author_fields(authors), warns=False)
 
 

@@ -14,8 +14,9 @@ from zkd.cli.shell_commands import client_config
 from zkd.cli.shell_session import Quit, Shell, names, run_lines, usage
 from zkd.cli.shell_text import ShellError
 from zkd.ops.client.access import PASSWORD, Access, credential_of
-from zkd.ops.client.quotas import format_track, parse_track
+from zkd.ops.client.quotas import parse_track
 from zkd.ops.client.session import Client, WatchedEvent
+from zkd.tree.quota import render
 
 
 def no_connection(hosts: str, listener: Callable[[WatchedEvent], None]) -> Client:
@@ -251,11 +252,11 @@ def test_events_are_printed_unless_watches_are_off(
 def test_quota_texts(text: str, values: dict[str, int]) -> None:
     assert parse_track(text) == values
     if text:
-        assert format_track(values) == text
+        assert render(values).decode() == text
 
 
 def test_a_quota_text_always_has_count_and_bytes() -> None:
-    assert format_track({"countHardLimit": 2}) == "count=-1,bytes=-1=;countHardLimit=2"
+    assert render({"countHardLimit": 2}).decode() == "count=-1,bytes=-1=;countHardLimit=2"
 
 
 def test_a_configuration_as_connect_string() -> None:

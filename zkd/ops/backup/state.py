@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import ownership
 from zkd.base.system.files import open_descriptor, replacing, sync_folder
 from zkd.ops.archive.store import write_in_pieces
@@ -168,16 +168,12 @@ class BackupState:
 
     def _write(self, path: Path, chunks: Iterable[bytes]) -> None:
         draft = self.scratch / f"writing-{os.getpid()}"
-        try:
-            with replacing(path, sync="content and name", adopted=True, draft=draft) as file:
-                write_in_pieces(file, chunks)
-        except OSError as error:
-            raise OperatorError(
-                f"a backup file cannot be written: {error.strerror}",
-                str(self.folder),
-                "dataDir needs free space for one snapshot",
-                code=system_code(error),
-            ) from None
+        mend = "dataDir needs free space for one snapshot"
+        with (
+            os_errors_as("a backup file cannot be written", self.folder, mend),
+            replacing(path, sync="content and name", adopted=True, draft=draft) as file,
+        ):
+            write_in_pieces(file, chunks)
 
 
 def _append(path: Path, line: str) -> None:

@@ -12,10 +12,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from zkd.base.jute.protocol import Perm
+from zkd.base.jute.protocol import Perm, letters
 from zkd.config import Config
 from zkd.config.default_acls import PREFIX
-from zkd.ops.client.text import permissions
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.logins import super_identities
 from zkd.tree import acl as acls
@@ -189,7 +188,7 @@ class _Inquiry:
             self._decide("allowed", "an empty ACL allows everything")
             return
         for entry, identity, match in self._candidates(entries, self.perm):
-            shown = f"{self._shown(*entry[1:])}:{permissions(entry[0])}"
+            shown = f"{self._shown(*entry[1:])}:{letters(entry[0])}"
             if isinstance(match, str) and not self._is_proved(entries, entry, identity):
                 doubts.append(f"the entry {shown} may match {self._shown(*identity)}: {match}")
                 continue
@@ -302,9 +301,7 @@ class _Inquiry:
             yield f"a default ACL may replace the open ACL; to check that, {_NAME_CONFIG}"
         elif default := DefaultAcls(self.config.default_acls).of(self.path):
             entries = acls.parse(default.acl)
-            shown = ",".join(
-                f"{self._shown(s or '', i or '')}:{permissions(p)}" for p, s, i in entries
-            )
+            shown = ",".join(f"{self._shown(s or '', i or '')}:{letters(p)}" for p, s, i in entries)
             yield f"{PREFIX}{default.name}.acl replaces the open ACL with {shown}"
             if any(entry[1] == "auth" for entry in entries) and not any(
                 self.registry.is_authenticated(scheme) and not self.registry.is_group(scheme, id_)

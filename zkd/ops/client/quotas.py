@@ -9,17 +9,15 @@ A path may not have a quota above or below another one.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 
 from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import WORLD_ALL
 from zkd.ops.client.session import Client, ignoring
 from zkd.ops.client.subtree.reading import walk
 from zkd.ops.client.text import NotSent, Tolerated
+from zkd.tree.paths import QUOTA
+from zkd.tree.quota import LIMITS_NODE, STATS_NODE, render
 
-ROOT = "/zookeeper/quota"
-LIMITS = "zookeeper_limits"
-STATS = "zookeeper_stats"
 COUNT, BYTES, COUNT_HARD, BYTES_HARD = "count", "bytes", "countHardLimit", "byteHardLimit"
 
 Track = dict[str, int]
@@ -36,17 +34,8 @@ def parse_track(text: str) -> Track:
     return values
 
 
-def format_track(values: Mapping[str, int]) -> str:
-    """Return the text of a quota's znode: count, bytes, then the rest in alphabetical order."""
-    text = f"{COUNT}={values.get(COUNT, -1)},{BYTES}={values.get(BYTES, -1)}"
-    others = sorted(values.keys() - {COUNT, BYTES})
-    if others:
-        text += "=" + "".join(f";{key}={values[key]}" for key in others)
-    return text
-
-
 def _below(path: str) -> str:
-    return ROOT if path == "/" else ROOT + path
+    return QUOTA if path == "/" else QUOTA + path
 
 
 def _track(client: Client, path: str) -> Track:
@@ -59,13 +48,13 @@ def _track(client: Client, path: str) -> Track:
 
 def limits_path(path: str) -> str:
     """Return the path of the znode that holds the limits of `path`."""
-    return f"{_below(path)}/{LIMITS}"
+    return f"{_below(path)}/{LIMITS_NODE}"
 
 
 def limits_and_usage(client: Client, path: str) -> tuple[Track, Track]:
     """Read the quota of a path. Raises NotSent if it has none."""
     with ignoring(Err.NO_NODE):
-        return _track(client, limits_path(path)), _track(client, f"{_below(path)}/{STATS}")
+        return _track(client, limits_path(path)), _track(client, f"{_below(path)}/{STATS_NODE}")
     raise Tolerated(f"quota for {path} does not exist.")
 
 
@@ -74,15 +63,15 @@ def set_limits(client: Client, path: str, wanted: Track) -> Track:
     if client.exists(path) is None:
         raise NotSent(f"{path} does not exist.")
     _refuse_nested(client, path)
-    stats_path = f"{_below(path)}/{STATS}"
+    stats_path = f"{_below(path)}/{STATS_NODE}"
     if client.exists(limits_path(path)) is None:
         _make_parents(client, path)
         limits = dict.fromkeys((COUNT, BYTES, COUNT_HARD, BYTES_HARD), -1) | wanted
         for node, values in ((limits_path(path), limits), (stats_path, {COUNT: 0, BYTES: 0})):
-            client.create(node, format_track(values).encode(), WORLD_ALL, CreateMode.PERSISTENT)
+            client.create(node, render(values), WORLD_ALL, CreateMode.PERSISTENT)
     else:
         limits = _track(client, limits_path(path)) | wanted
-        client.set(limits_path(path), format_track(limits).encode())
+        client.set(limits_path(path), render(limits))
     usage = _track(client, stats_path)
     return {
         soft: usage[soft]
@@ -97,12 +86,12 @@ def remove(client: Client, path: str, limit: str | None = None) -> None:
         raise Tolerated(f"Quota does not exist for {path}")
     if limit is not None:
         limits = _track(client, limits_path(path)) | {limit: -1}
-        client.set(limits_path(path), format_track(limits).encode())
+        client.set(limits_path(path), render(limits))
         return
     node = _below(path)
-    for name in (LIMITS, STATS):
+    for name in (LIMITS_NODE, STATS_NODE):
         client.delete(f"{node}/{name}")
-    while node != ROOT and not client.children(node)[0]:
+    while node != QUOTA and not client.children(node)[0]:
         client.delete(node)
         node = node.rpartition("/")[0]
 
@@ -110,10 +99,10 @@ def remove(client: Client, path: str, limit: str | None = None) -> None:
 def _refuse_nested(client: Client, path: str) -> None:
     below = []
     with ignoring(Err.NO_NODE):
-        below = [node for node in walk(client, _below(path)) if node.endswith("/" + LIMITS)]
+        below = [node for node in walk(client, _below(path)) if node.endswith("/" + LIMITS_NODE)]
     for node in below:
         if node != limits_path(path):
-            other = node[len(ROOT) : -len(LIMITS) - 1]
+            other = node[len(QUOTA) : -len(LIMITS_NODE) - 1]
             raise NotSent(f"{path} has a child {other} which has a quota")
     names = path.split("/")[1:]
     for depth in range(len(names)):
@@ -123,7 +112,7 @@ def _refuse_nested(client: Client, path: str) -> None:
 
 
 def _make_parents(client: Client, path: str) -> None:
-    node = ROOT
+    node = QUOTA
     for name in path.split("/")[1:] if path != "/" else []:
         node += "/" + name
         with ignoring(Err.NO_AUTH):

@@ -155,11 +155,6 @@ def parse_acl(text: str) -> tuple[list[ACL], list[str]]:
     return acl, complaints
 
 
-def permissions(perms: int) -> str:
-    """The letters of the permissions, in the order cdrwa."""
-    return "".join(letter for letter, bit in PERM_LETTERS.items() if perms & bit)
-
-
 # -- output --------------------------------------------------------------------------------------
 
 

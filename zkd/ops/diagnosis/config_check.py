@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -10,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
-from zkd.base.addresses import parse_ip
+from zkd.base.addresses import is_loopback, parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
 from zkd.config import Config, Examination, Finding, Level, differences, examine, memory, running
@@ -140,10 +139,10 @@ def loopback_findings(
     if own is None or not config.distributed or config.quorum_listen_on_all_ips:
         return
     addresses = [address for place in own.addresses for address in look_up(place.host)]
-    if not addresses or not all(map(_is_loopback, addresses)):
+    if not addresses or not all(map(is_loopback, addresses)):
         return
     hosts = (place.host for line in config.servers.values() for place in line.addresses)
-    if any(not _is_loopback(address) for host in hosts for address in look_up(host)):
+    if any(not is_loopback(address) for host in hosts for address in look_up(host)):
         key, host = f"server.{own.id}", own.addresses[0].host
         what = (
             f"{key}: {host} resolves to the loopback address {addresses[0]} on this machine, so "
@@ -151,10 +150,6 @@ def loopback_findings(
         )
         mend = "set quorumListenOnAllIPs=true, or correct the address in this line or /etc/hosts"
         yield Finding(Level.WARNING, key, what, str(config.source or ""), mend, "loopback_address")
-
-
-def _is_loopback(address: str) -> bool:
-    return ipaddress.ip_address(address).is_loopback
 
 
 # -- what Apache ZooKeeper accepts and zkd refuses on purpose --------------------------------------

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.escape import printable
+from zkd.base.jute.protocol import letters
 from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, size_of
 from zkd.base.units import hexadecimal, plural
 from zkd.ops.archive.history import time_text
-from zkd.ops.client.text import permissions
 from zkd.plugins.api import SnapshotNode
 from zkd.storage.snapshots.difference import is_same_write
 from zkd.storage.treefile.schema import split
@@ -43,7 +43,7 @@ def client_stat(node: SnapshotNode) -> Stat:
 def acl_entries(node: SnapshotNode) -> list[dict[str, str]]:
     """Return the entries of a znode's ACL with scheme, id and permissions."""
     return [
-        {"scheme": scheme or "", "id": ident or "", "permissions": permissions(perms)}
+        {"scheme": scheme or "", "id": ident or "", "permissions": letters(perms)}
         for perms, scheme, ident in acls.parse(node.acl)
     ]
 

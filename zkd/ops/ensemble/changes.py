@@ -300,33 +300,27 @@ def refusals(
     before, after = verifier_of(change.before), verifier_of(change.after)
     gone, left = before.voters - after.voters, before.voters & after.voters
     if len(gone) > 1 and not before.contains_quorum(left):
-        yield (
-            Reason(
-                "quorum_removed",
-                f"{len(gone)} of {len(before.voters)} voters would be removed at once, and the "
-                "rest are not a quorum: change one at a time",
-            )
+        yield Reason(
+            "quorum_removed",
+            f"{len(gone)} of {len(before.voters)} voters would be removed at once, and the "
+            "rest are not a quorum: change one at a time",
         )
     if after.contains_quorum(running & after.voters):
         return
     if after.contains_quorum((running | unasked) & after.voters):
         unknown = ", ".join(map(str, sorted(after.voters & unasked)))
-        yield (
-            Reason(
-                "client_ports_unknown",
-                "cannot tell whether the new voters have a quorum, because the client ports of "
-                f"these servers are unknown: {unknown}. Specify the addresses of all members with "
-                "-s",
-            )
+        yield Reason(
+            "client_ports_unknown",
+            "cannot tell whether the new voters have a quorum, because the client ports of "
+            f"these servers are unknown: {unknown}. Specify the addresses of all members with "
+            "-s",
         )
     else:
         missing = ", ".join(map(str, sorted(after.voters - running - unasked)))
-        yield (
-            Reason(
-                "no_quorum",
-                "the new voters would have no quorum, because these servers are not serving or "
-                f"not up to date: {missing}. Start or remove them first",
-            )
+        yield Reason(
+            "no_quorum",
+            "the new voters would have no quorum, because these servers are not serving or "
+            f"not up to date: {missing}. Start or remove them first",
         )
 
 

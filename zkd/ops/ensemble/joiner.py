@@ -74,14 +74,12 @@ def faults(joiner: Joiner) -> Iterator[Reason]:
         elif reached.election != OPEN:
             yield _no_election_port(number, reached)
         elif reached.quorum == OPEN and member.mode != "leader":
-            yield (
-                Reason(
-                    "ports_swapped",
-                    f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
-                    "quorum port is open only on the leader: specify the quorum port of server "
-                    f"{number} first, "
-                    "then its election port",
-                )
+            yield Reason(
+                "ports_swapped",
+                f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
+                "quorum port is open only on the leader: specify the quorum port of server "
+                f"{number} first, "
+                "then its election port",
             )
     if any(reached.unknown for reached in joiner.reached):
         return
@@ -98,13 +96,11 @@ def still_there(old: ServerLine, timeout_s: float) -> Iterator[Reason]:
     """Yield a refusal if a member still runs whose number another server is to get."""
     for address in old.addresses:
         if reach(address, timeout_s).election == OPEN:
-            yield (
-                Reason(
-                    "server_running",
-                    f"server {old.id} is still running: port {address.election_port} of "
-                    f"{address.host} is open. Stop it permanently first, because two servers with "
-                    "the same ID interfere with each other",
-                )
+            yield Reason(
+                "server_running",
+                f"server {old.id} is still running: port {address.election_port} of "
+                f"{address.host} is open. Stop it permanently first, because two servers with "
+                "the same ID interfere with each other",
             )
 
 

@@ -83,22 +83,18 @@ def refusals(
     together = {sid, *running}
     if verifier_of(old).contains_quorum(together):
         names = ", ".join(map(str, sorted(together)))
-        yield (
-            Reason(
-                "quorum_exists",
-                f"servers {names} are a majority of the old ensemble, so no recovery is needed. "
-                "Start this server, and run `zkd ensemble` if they do not start serving. If one "
-                "of them is empty, stop it and run this command again",
-            )
+        yield Reason(
+            "quorum_exists",
+            f"servers {names} are a majority of the old ensemble, so no recovery is needed. "
+            "Start this server, and run `zkd ensemble` if they do not start serving. If one "
+            "of them is empty, stop it and run this command again",
         )
     for held in others:
         if (held.epoch, held.zxid) > (own.epoch, own.zxid):  # an election would prefer it
-            yield (
-                Reason(
-                    "newer_data",
-                    f"{held.place} has newer transactions, up to 0x{held.zxid:x} in epoch "
-                    f"{held.epoch}: run this command on that server instead",
-                )
+            yield Reason(
+                "newer_data",
+                f"{held.place} has newer transactions, up to 0x{held.zxid:x} in epoch "
+                f"{held.epoch}: run this command on that server instead",
             )
 
 

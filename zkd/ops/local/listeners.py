@@ -168,20 +168,14 @@ def require_own(config: Config, host: str, port: int) -> None:
     while _is_foreign(config, host, port):
         if time.monotonic() > end:
             what = f"{host}:{port} is not the address of a server running on {config.data_dir}"
-            if config.source is None:
-                raise OperatorError(
-                    what,
-                    str(config.data_dir),
-                    "specify the server's HOST:PORT",
-                    code="other_server",
+            mend = "specify the server's HOST:PORT"
+            if config.source is not None:
+                mend = (
+                    "if that directory is a copy, set different ports in this file; to reach the "
+                    f"server at that address, specify {host}:{port} instead of the file"
                 )
-            raise OperatorError(
-                what,
-                str(config.source),
-                "if that directory is a copy, set different ports in this file; to reach the "
-                f"server at that address, specify {host}:{port} instead of the file",
-                code="other_server",
-            )
+            where = str(config.source or config.data_dir)
+            raise OperatorError(what, where, mend, code="other_server")
         time.sleep(_POLL_S)
 
 

@@ -16,10 +16,11 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import Reader, buffer, int_, int_at, long, string, wrap_int
-from zkd.base.jute.protocol import Op, Perm
+from zkd.base.jute.protocol import CreateMode, Op, Perm
 from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import ZnodeChange
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
+from zkd.ops.restore.merging import is_same_znode
 from zkd.storage.treefile.named import NamedNode, NamedRow, node_at
 from zkd.storage.treefile.reader import RowSource
 from zkd.tree import acl as acls
@@ -45,8 +46,6 @@ UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
 COMPARED_MAX: Final = 10
 """The number of changed znodes whose present data a plan keeps. The other znodes get
 placeholders."""
-_CONTAINER_FLAGS: Final = 4
-_TTL_FLAGS: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +67,7 @@ class User:
             return False
         if past is None:
             return True
-        if present is not None and _is_same_znode(present, past):
+        if present is not None and is_same_znode(present, past):
             is_unchanged = (past.stat[MZXID : MZXID + 8], past.acl) == (
                 present.stat[MZXID : MZXID + 8], present.acl,
             )  # fmt: skip
@@ -214,9 +213,10 @@ class Reducer:
             return
         op, tail = Op.CREATE, int_(0)
         if self._kind(stat) == ephemeral.CONTAINER:
-            op, tail = Op.CREATE_CONTAINER, int_(_CONTAINER_FLAGS)
+            op, tail = Op.CREATE_CONTAINER, int_(CreateMode.CONTAINER)
         elif self._kind(stat) == ephemeral.TTL:
-            op, tail = Op.CREATE_TTL, int_(_TTL_FLAGS) + long(ephemeral.ttl_ms(owner(stat)))
+            ttl = long(ephemeral.ttl_ms(owner(stat)))
+            op, tail = Op.CREATE_TTL, int_(CreateMode.PERSISTENT_WITH_TTL) + ttl
         body = string(path) + buffer(data) + acls.expand(acl) + tail
         self._add(Step(CREATE, path), [Write(op, body, path)], None, node)
         self._acls[path] = acl
@@ -308,10 +308,6 @@ class Reducer:
 
     def _skip(self, path: str, reason: str) -> None:
         self._plan.steps.append(Step(SKIP, path, reason))
-
-
-def _is_same_znode(one: NamedNode, other: NamedNode) -> bool:
-    return one.stat[CZXID:MZXID] == other.stat[CZXID:MZXID]
 
 
 def _node(tree: RowSource, path: str) -> NamedNode:

@@ -181,22 +181,15 @@ def _releases_ephemeral(timeline: ServerTimeline, change: TxnChange) -> bool:
     return creation is not None and creation.ephemeral and creation.session == change.session
 
 
+@dataclass(eq=False)
 class Reversal:
     """An action that was read, and can be merged with the present tree any number of times."""
 
-    def __init__(
-        self,
-        db: apsw.Connection,
-        action: Action,
-        past: RowSource,
-        settings: TreeSettings,
-        check: Callable[[], None],
-    ) -> None:
-        self.action = action
-        self._db = db
-        self._past = past
-        self._settings = settings
-        self._check = check
+    _db: apsw.Connection
+    action: Action
+    _past: RowSource
+    _settings: TreeSettings
+    _check: Callable[[], None]
 
     def traces(self) -> Iterator[tuple[str, Trace]]:
         """Yield the znodes of the action and their ancestors, each znode before its parent."""

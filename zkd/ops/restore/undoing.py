@@ -14,7 +14,7 @@ from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.local.authors import with_authors
 from zkd.ops.local.histories import server_history
 from zkd.ops.local.processes import committed_of
-from zkd.ops.restore.live import Plan, Preview, present_tree
+from zkd.ops.restore.live import Preview, present_tree
 from zkd.storage.treefile.named import node_at
 
 AUTHORS_NAMED: Final = 10
@@ -71,12 +71,6 @@ def values_of(preview: Preview) -> tuple[bytes | None, bytes | None]:
     with present_tree(server, committed_of(server)) as present:
         now, then = node_at(present, path), node_at(preview.past.reader, path)
     return now.data if now else None, then.data if then else None
-
-
-def require_unchanged(confirmed: Plan, current: Plan, path: str) -> None:
-    """Raise OperatorError if the current plan would undo anything else than the confirmed one."""
-    if current.digest != confirmed.digest:
-        raise outdated(path)
 
 
 def outdated(path: str) -> OperatorError:

@@ -10,7 +10,7 @@ from functools import cached_property, lru_cache
 from struct import Struct
 from typing import Final
 
-from zkd.ops.client.text import permissions
+from zkd.base.jute.protocol import letters
 from zkd.ops.sql.conditions import Condition, equal_number, equal_text, prefix
 from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TEXT, TIME, Column, View, text_of, time_of
 from zkd.plugins.trees import CurrentTree
@@ -185,4 +185,4 @@ def _depth(row: NamedRow) -> int:
 @lru_cache(maxsize=64)
 def _acl(raw: bytes | None) -> str:
     entries = acls.parse(raw)
-    return ",".join(f"{scheme}:{name or ''}:{permissions(bits)}" for bits, scheme, name in entries)
+    return ",".join(f"{scheme}:{name or ''}:{letters(bits)}" for bits, scheme, name in entries)

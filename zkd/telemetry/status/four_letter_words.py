@@ -17,7 +17,6 @@ A session id travels as a signed 64-bit int and is shown as Java shows it: unsig
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -25,7 +24,7 @@ from zkd.base.addresses import java_form
 from zkd.base.errors import Reason
 from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
-from zkd.base.units import hexadecimal
+from zkd.base.units import hexadecimal, java_date
 from zkd.config.logins import tenants_are_public
 from zkd.config.servers import OBSERVER
 from zkd.telemetry.metrics.registry import merge
@@ -351,7 +350,7 @@ def _expiry_sets(what: str, entries: list[tuple[int, str]]) -> Iterable[Line]:
         buckets.setdefault(at_ms, []).append(entry)
     yield f"{what} Sets ({len(buckets)})/({len(entries)}):"
     for at_ms in sorted(buckets):
-        yield f"{len(buckets[at_ms])} expire at {_java_date(at_ms)}:"
+        yield f"{len(buckets[at_ms])} expire at {java_date(at_ms)}:"
         yield from (("", entry) for entry in buckets[at_ms])
 
 
@@ -493,8 +492,3 @@ WORDS: Final = frozenset({*_RENDERERS, "envi", "gtmk", "isro", "mntr", "ruok", "
 
 
 # -- what Java prints differently ----------------------------------------------------------------
-
-
-def _java_date(unix_ms: int) -> str:
-    """As java.util.Date prints itself, in the server's time zone."""
-    return time.strftime("%a %b %d %H:%M:%S %Z %Y", time.localtime(unix_ms / 1000))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from zkd.base.jute.protocol import letters
 from zkd.base.jute.records import ACL, Id
 from zkd.ops.client.session import ZkError
 from zkd.ops.client.text import (
@@ -14,7 +15,6 @@ from zkd.ops.client.text import (
     explain,
     hexadecimal,
     parse_acl,
-    permissions,
 )
 
 
@@ -53,8 +53,8 @@ def test_acls() -> None:
         ACL(1, Id("ip", "::1")),
     ]
     assert complaints == ["Unknown perm type: x", "nothing does not have the form scheme:id:perm"]
-    assert permissions(31) == "cdrwa"
-    assert permissions(3) == "rw"
+    assert letters(31) == "cdrwa"
+    assert letters(3) == "rw"
 
 
 def test_errors_in_zkclis_words() -> None:

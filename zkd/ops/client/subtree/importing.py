@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from posixpath import dirname
 from typing import IO, Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
@@ -262,7 +263,7 @@ def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None
 
 def _require_parent(client: Client, path: str) -> None:
     """Raise OperatorError if the parent of a path does not exist."""
-    parent = _parent(path)
+    parent = dirname(path)
     if client.exists(parent) is None:
         where = client.full(parent)
         mend = f"create it first: zkd shell create {printable(where)}"
@@ -272,18 +273,18 @@ def _require_parent(client: Client, path: str) -> None:
 def _require_open_parents(client: Client, paths: Sequence[str]) -> None:
     """Raise OperatorError if one of `paths` is missing, and its parent is not open to everyone.
     The parent's ACL is no safe guess for the new znode: it would override the server's default."""
-    parents = sorted(set(map(_parent, paths)))
+    parents = sorted(set(map(dirname, paths)))
     closed = {
         parent
         for parent, found in zip(parents, read(client, parents, acl=True), strict=True)
         if not _is_open_or_missing(found)
     }
-    children = [path for path in paths if _parent(path) in closed]
+    children = [path for path in paths if dirname(path) in closed]
     for path, found in zip(children, read(client, children, acl=False), strict=True):
         if isinstance(found, ZkError) and found.code == Err.NO_NODE:
             raise OperatorError(
                 f"the file has no ACLs, so {printable(path)} could be more open than its parent",
-                printable(_parent(path)),
+                printable(dirname(path)),
                 "nothing was written; give the new znodes an ACL with --acl; world:anyone:cdrwa "
                 "selects the server's default ACL, or else opens them to everyone",
                 code="acl_required",
@@ -294,7 +295,3 @@ def _is_open_or_missing(found: Found | ZkError) -> bool:
     if isinstance(found, ZkError):
         return found.code == Err.NO_NODE
     return WORLD_ALL[0] in (found.acl or WORLD_ALL)  # ClickHouse Keeper reports it as empty
-
-
-def _parent(path: str) -> str:
-    return path.rpartition("/")[0] or "/"

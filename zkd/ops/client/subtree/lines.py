@@ -21,9 +21,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.protocol import letters
 from zkd.base.jute.records import ACL, Id
 from zkd.base.system import textfiles
-from zkd.ops.client.text import NotSent, check_path, data_object, json_line, parse_acl, permissions
+from zkd.ops.client.text import NotSent, check_path, data_object, json_line, parse_acl
 
 VERSION = 1
 PERSISTENT, EPHEMERAL, CONTAINER, TTL = "persistent", "ephemeral", "container", "ttl"
@@ -71,7 +72,7 @@ def last_line(count: int, left_out: int = 0, counters: Mapping[str, int] | None 
 def line_of(znode: SubtreeZnode) -> str:
     """The line of a znode, without a line break."""
     fields: dict[str, Any] = {"path": znode.path} | _data_fields(znode.data)
-    fields["acl"] = [f"{e.id.scheme}:{e.id.id}:{permissions(e.perms)}" for e in znode.acl]
+    fields["acl"] = [f"{e.id.scheme}:{e.id.id}:{letters(e.perms)}" for e in znode.acl]
     fields["kind"] = znode.kind
     if znode.kind == TTL:
         fields["ttl_ms"] = znode.ttl_ms
@@ -249,10 +250,10 @@ def _acl(entries: Any) -> tuple[ACL, ...]:
 
 def _acl_entry(entry: Any) -> ACL:
     scheme, colon, rest = entry.partition(":") if isinstance(entry, str) else ("", "", "")
-    ident, colon_2, letters = rest.rpartition(":")
+    ident, colon_2, perms = rest.rpartition(":")
     if not colon or not colon_2:
         raise NotSent(f"{entry!r} in acl does not have the form scheme:id:permissions")
-    known, complaints = parse_acl(f"x:x:{letters}")
+    known, complaints = parse_acl(f"x:x:{perms}")
     if complaints:
         raise NotSent(f"{entry!r} in acl has a permission that is not one of cdrwa")
     return ACL(known[0].perms, Id(scheme, ident))

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from zkd.base.addresses import WILDCARDS
+from zkd.base.addresses import WILDCARDS, is_loopback
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import users as users_file
 from zkd.base.system.service_user import SERVICE_CONFIGS
@@ -79,7 +79,7 @@ def begin(
             raise OperatorError(f"{key} is generated from the hosts", "--set", code="reserved_key")
     ports_of = PeerAddress("", choices.quorum_port, choices.election_port)
     lines = _new_lines(Membership(), roles, ports_of)
-    shared = names.is_loopback(next(iter(roles)))
+    shared = is_loopback(next(iter(roles)))
     own = directory.resolve() / names.INSTALLED / "{id}"
     conf, data = (own / "conf", own / "data") if shared else (SERVICE_CONFIGS, STATE)
     several = shared and len(roles) > 1
@@ -241,7 +241,7 @@ def _new_lines(
 ) -> list[ServerLine]:
     """Return lines for new hosts, with the numbers after the highest present one."""
     hosts = [*(line.addresses[0].host for line in before.servers.values()), *roles]
-    if local := [host for host in hosts if names.is_loopback(host)]:
+    if local := [host for host in hosts if is_loopback(host)]:
         if len(local) < len(hosts):
             what = "members on other machines cannot reach a loopback address"
             raise OperatorError(
@@ -278,7 +278,7 @@ def _warnings(
             )
         if names.OPERATOR not in (config.super_user, *config.super_users.values()):
             warnings.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
-        is_shared = len(members.servers) > 1 and names.is_loopback(line.addresses[0].host)
+        is_shared = len(members.servers) > 1 and is_loopback(line.addresses[0].host)
         if is_shared and config.admin_server_address in WILDCARDS:
             warnings.append(
                 "only one member of a machine gets the admin port; unset admin.serverAddress"
@@ -306,14 +306,14 @@ def next_steps(directory: Path, written: Written) -> Iterator[str]:
     option = ["--replace-settings"] if replaces else []
     installed = dict.fromkeys((*changed, *hosts))
     for host in installed:
-        if names.is_loopback(host):
+        if is_loopback(host):
             yield shlex.join(["zkd", "ensemble", "install", str(directory / host), *option])
         else:
             place = f"[{host}]" if ":" in host else host
             yield shlex.join(["scp", "-qr", str(directory / host), f"{place}:"])
             yield shlex.join(["ssh", host, "zkd", "ensemble", "install", host, *option])
     profile = ["--profile", str(directory / names.PROFILE)]
-    if replaces and not all(map(names.is_loopback, installed)):  # `restart` needs ssh
+    if replaces and not all(map(is_loopback, installed)):  # `restart` needs ssh
         yield shlex.join(["zkd", "ensemble", "restart", *profile])
     for line in written.joiners:
         value = str(line).removesuffix(f":{PARTICIPANT}")

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd import config as configuration
+from zkd.base.addresses import is_loopback
 from zkd.base.errors import OperatorError
 from zkd.base.installation import shipped
 from zkd.base.jute.protocol import CreateMode, Err, Perm
@@ -82,7 +83,7 @@ def install(
     `replace_settings`, the settings of an installed zoo.cfg are replaced. Raises OperatorError.
     """
     member = member_files.read(directory)
-    shares_machine = names.is_loopback(member.host)
+    shares_machine = is_loopback(member.host)
     if start is None:
         start = "systemd" if has_systemd() and not shares_machine else "background"
     elif start == "systemd" and not has_systemd():

@@ -119,11 +119,3 @@ def refuse_duplicates(names: Iterable[str]) -> None:
                 code="duplicate_name",
             )
         seen.add(name)
-
-
-def is_loopback(host: str) -> bool:
-    """Whether a host is the local machine on every machine. No name is looked up."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
