@@ -30,7 +30,6 @@ def test_only_zkd_testing_imports_kazoo() -> None:
             "kazoo.exceptions.NoAuthError",
             "kazoo.security.make_acl",
         },
-        "zkd/testing/members.py": {"kazoo.client.KazooClient"},
         "zkd/testing/throwaway.py": {"kazoo.client.KazooClient"},
     }
 

@@ -10,12 +10,10 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from types import TracebackType
-from typing import Any, Self
 
 from zkd.ops.client.words import ask, parse_srvr
 from zkd.testing.ports import is_free, stable_ports
-from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerFailed
+from zkd.testing.throwaway import PORT_ATTEMPTS, READY_WITHIN_S, Server, ServerFailed, Throwaway
 
 _LOOK_AGAIN_S = 0.01
 _MODES = ("leader", "follower", "observer")
@@ -60,7 +58,7 @@ class Member(Server):
         return mode if mode in _MODES else ""
 
 
-class Ensemble:
+class Ensemble(Throwaway):
     """An ensemble of voters and observers. As a context manager, it starts and removes them.
 
     `members` contains the members by server ID. `hosts` is the connect string for all members.
@@ -76,6 +74,7 @@ class Ensemble:
         """Create an ensemble with zoo.cfg `settings` for all members and client `ports` by ID."""
         if voters < 2 or observers < 0:
             raise ValueError(f"{voters} voters and {observers} observers do not form an ensemble")
+        super().__init__()
         self._roles = dict.fromkeys(range(1, voters + 1), "participant")
         last = voters + observers
         self._roles |= dict.fromkeys(range(voters + 1, last + 1), "observer")
@@ -83,28 +82,11 @@ class Ensemble:
             raise ValueError(f"{last} members need {last} different ports, not {list(ports)}")
         self._client_ports = tuple(ports)
         self._settings = DEFAULTS | dict(settings or {})
-        self._clients: list[Any] = []
         self.members: dict[int, Member] = {}
 
     @property
     def hosts(self) -> str:
         return ",".join(member.hosts for member in self.members.values())
-
-    def __enter__(self) -> Self:
-        try:
-            self._start_somewhere()
-        except BaseException:
-            self.close()
-            raise
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self.close()
 
     def _start_somewhere(self) -> None:
         for attempt in range(1, PORT_ATTEMPTS + 1):
@@ -154,25 +136,6 @@ class Ensemble:
                     return member
             time.sleep(_LOOK_AGAIN_S)
         raise ServerFailed(f"no leader among {sorted(self.members)}")
-
-    def client(self, **options: Any) -> Any:
-        """Return a started `KazooClient(hosts, **options)` for all members."""
-        from kazoo.client import KazooClient
-
-        client = KazooClient(self.hosts, **options)
-        self._clients.append(client)
-        client.start()
-        return client
-
-    def close(self) -> None:
-        """Stop the clients and the servers, and remove their directories."""
-        try:
-            for client in self._clients:
-                client.stop()
-                client.close()
-            self._clients.clear()
-        finally:
-            self._remove()
 
     def _remove(self) -> None:
         with ExitStack() as stack:

@@ -17,10 +17,10 @@ import sys
 import tempfile
 import time
 import uuid
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Self
 
 import psutil
@@ -46,7 +46,54 @@ class ServerFailed(Exception):
     """Raised if a server does not start or stop. The message includes the end of its log."""
 
 
-class Server:
+class Throwaway(ABC):
+    """What a test server and a test ensemble share: the context manager and the clients."""
+
+    def __init__(self) -> None:
+        self._clients: list[Any] = []
+
+    @property
+    @abstractmethod
+    def hosts(self) -> str: ...
+
+    @abstractmethod
+    def _start_somewhere(self) -> None: ...
+
+    @abstractmethod
+    def _remove(self) -> None: ...
+
+    def __enter__(self) -> Self:
+        try:
+            self._start_somewhere()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def client(self, **options: Any) -> Any:
+        """Return a started `KazooClient(hosts, **options)`, which `close` stops."""
+        from kazoo.client import KazooClient
+
+        client = KazooClient(self.hosts, **options)
+        self._clients.append(client)
+        client.start()
+        return client
+
+    def close(self) -> None:
+        """Stop the clients and the servers, and remove their directories."""
+        try:
+            for client in self._clients:
+                client.stop()
+                client.close()
+            self._clients.clear()
+        finally:
+            self._remove()
+
+
+class Server(Throwaway):
     """A standalone test server. As a context manager, it starts and removes the server.
 
     `host` ("127.0.0.1") and `port` are its address, and `hosts` is the connect string. `data_dir`
@@ -57,6 +104,7 @@ class Server:
 
     def __init__(self, settings: Mapping[str, object] | None = None) -> None:
         """Create a server with zoo.cfg `settings`, which override the test defaults."""
+        super().__init__()
         self.folder = Path(tempfile.mkdtemp(prefix="zkd-"))
         self.data_dir = self.folder / "data"
         self.log = self.folder / "log"
@@ -64,7 +112,6 @@ class Server:
         self._fixed_port = "clientPort" in self._settings
         self.port = int(self._settings.get("clientPort", 0)) or stable_ports(1)[0]
         self._process: subprocess.Popen[bytes] | None = None
-        self._clients: list[Any] = []
 
     @property
     def hosts(self) -> str:
@@ -75,22 +122,6 @@ class Server:
     def running(self) -> bool:
         """Whether the supervisor process is running."""
         return self._process is not None and self._process.poll() is None
-
-    def __enter__(self) -> Self:
-        try:
-            self._start_somewhere()
-        except BaseException:
-            self.close()
-            raise
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self.close()
 
     # -- starting and stopping -----------------------------------------------------------------
 
@@ -142,18 +173,11 @@ class Server:
         self.stop()
         self.start()
 
-    def close(self) -> None:
-        """Stop the clients and the server, and remove the directory."""
+    def _remove(self) -> None:
         try:
-            for client in self._clients:
-                client.stop()
-                client.close()
-            self._clients.clear()
+            self.stop()
         finally:
-            try:
-                self.stop()
-            finally:
-                shutil.rmtree(self.folder, ignore_errors=True)
+            shutil.rmtree(self.folder, ignore_errors=True)
 
     def _spawn(self, environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
         root = str(Path(__file__).resolve().parents[2])
@@ -202,15 +226,6 @@ class Server:
             return ""
 
     # -- what a test does with it --------------------------------------------------------------
-
-    def client(self, **options: Any) -> Any:
-        """Return a started `KazooClient(hosts, **options)`, which `close` stops."""
-        from kazoo.client import KazooClient
-
-        client = KazooClient(self.hosts, **options)
-        self._clients.append(client)
-        client.start()
-        return client
 
     def pids(self) -> dict[str, int]:
         """Return the process IDs by name: "supervisor", "frontend 1", "peer", "storage", "admin".
