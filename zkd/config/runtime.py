@@ -24,7 +24,7 @@ from zkd.base.bus.places import (
     reach,
     short_enough,
 )
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights
 from zkd.base.system.files import replace_bytes
 from zkd.config import holder
@@ -111,10 +111,8 @@ def try_runtime_dir(directory: Path, data_dir: Path) -> None:
         _refuse_foreign(directory, directory.lstat())
         _refuse_in_use(directory, data_dir)
         return
-    try:
+    with _creating(directory):
         rights.try_making(directory)
-    except OSError as error:
-        raise _not_created(directory, error) from error
 
 
 def prepare_runtime_dir(directory: Path) -> None:
@@ -122,22 +120,19 @@ def prepare_runtime_dir(directory: Path) -> None:
 
     Raises OperatorError if it cannot be made, or if somebody else could have made it.
     """
-    try:
+    with _creating(directory):
         directory.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):
             directory.mkdir(mode=0o700)
         status = directory.lstat()
-    except OSError as error:
-        raise _not_created(directory, error) from error
     _refuse_foreign(directory, status)
     if stat.S_IMODE(status.st_mode) != 0o700:
         directory.chmod(0o700)
 
 
-def _not_created(directory: Path, error: OSError) -> OperatorError:
-    what = f"the runtime directory cannot be created: {error.strerror}"
+def _creating(directory: Path) -> contextlib.AbstractContextManager[None]:
     mend = "set runtime.dir to a directory that this user can create"
-    return OperatorError(what, str(directory), mend, code=system_code(error))
+    return os_errors_as("the runtime directory cannot be created", directory, mend)
 
 
 def _refuse_foreign(directory: Path, status: os.stat_result) -> None:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights, textfiles
+from zkd.base.system.files import open_descriptor
 from zkd.config import kinds
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import CONCEALED, HIDDEN
@@ -224,13 +225,10 @@ def _secret(name: str, given: Mapping[str, str], text: str | None) -> str | None
 def _content(name: str, path: Path, size: int) -> bytes:
     """Return the first bytes of a regular file. Opening a named pipe does not block."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
-        try:
+        with open_descriptor(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY) as descriptor:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
                 raise SettingError(name, f"{path} is not a regular file", "specify a file")
             return os.read(descriptor, size)
-        finally:
-            os.close(descriptor)
     except OSError as error:
         mend = rights.how_to_read(path, error, "specify an existing file")
         raise SettingError(

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import yaml
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl import digest
 from zkd.base.sasl.digest import Keys
 from zkd.base.system import textfiles
@@ -140,7 +140,7 @@ def write(path: Path, data: Mapping[str, Any]) -> None:
     that its group had.
     """
     text = yaml.safe_dump(dict(data), allow_unicode=True, sort_keys=False)
-    try:
+    with os_errors_as("cannot be written", path):
         before = path.stat() if path.exists() else None
         with replacing(path, sync="content and name", mode=0o600, adopted=before is None) as file:
             if before is not None:
@@ -148,7 +148,3 @@ def write(path: Path, data: Mapping[str, Any]) -> None:
                     os.fchown(file.fileno(), before.st_uid, before.st_gid)
                 os.fchmod(file.fileno(), before.st_mode & 0o660 | 0o600)
             file.write(text.encode())
-    except OSError as error:
-        raise OperatorError(
-            f"cannot be written: {error.strerror}", str(path), code=system_code(error)
-        ) from None

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base.bus import places
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import open_descriptor
 from zkd.config import holder, running
 from zkd.config.runtime import default_runtime_dir, make_runtime_dir, other_places
 from zkd.config.runtime import record as write_record
@@ -70,8 +71,7 @@ class SocketFolder:
             holder.state_settings(self.path, self._stated[1])
 
     def _others(self) -> Iterator[Path]:
-        data_dir = self._config.data_dir
-        yield from other_places(data_dir, os.environ, os.getuid())
+        return other_places(self._config.data_dir, os.environ, os.getuid())
 
     def listen(self, name: str, launch: int) -> socket.socket:
         """Bind the Unix socket on which a child receives bus messages. Raises OSError."""
@@ -211,11 +211,8 @@ def _has_temporary_folder() -> bool:
 
 
 def _remove_stale_temporary_folders(data_dir: Path) -> None:
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
     for folder in data_dir.glob(f"{TEMPORARY_PREFIX}*"):
-        with contextlib.suppress(OSError):
-            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                shutil.rmtree(folder, ignore_errors=True)
-            finally:
-                os.close(lock)
+        with contextlib.suppress(OSError), open_descriptor(folder, flags) as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            shutil.rmtree(folder, ignore_errors=True)

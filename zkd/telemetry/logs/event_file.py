@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from zkd.base.system.files import replacing
+from zkd.base.system.files import open_descriptor, replacing
 from zkd.base.system.ownership import adopt
 from zkd.telemetry.logs.event_feed import KINDS
 
@@ -98,8 +98,7 @@ class EventFileWriter:
 
     def _append(self, data: bytes) -> int:
         """Append all of `data` or nothing, and return the new size of the file."""
-        descriptor = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
-        try:
+        with open_descriptor(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600) as descriptor:
             size = os.fstat(descriptor).st_size
             if not size:
                 adopt(self._path)
@@ -112,8 +111,6 @@ class EventFileWriter:
                 with suppress(OSError):  # a second attempt would write the entries twice
                     os.fdatasync(descriptor)
             return size + len(data)
-        finally:
-            os.close(descriptor)
 
     def _shorten(self) -> None:
         kept = newest_of_each_kind(self._path.read_bytes().splitlines(True), FILE_BYTES_MAX // 2)

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights, textfiles
 from zkd.config.kinds import BYTES, MIB
 from zkd.telemetry.logs.format import LEVELS, as_json, as_text
@@ -194,16 +194,9 @@ def try_sink(output: Output, server: str) -> None:
 @contextmanager
 def _log_file(output: Output, server: str) -> Iterator[Path]:
     path = Path(output.path.replace("{server}", server))
-    try:
+    mend = "correct the path in the log configuration file, or the permissions of the directory"
+    with os_errors_as("the log file cannot be opened", path, mend):
         yield path
-    except OSError as error:
-        mend = "correct the path in the log configuration file, or the permissions of the directory"
-        raise OperatorError(
-            f"the log file cannot be opened: {error.strerror}",
-            str(path),
-            mend,
-            code=system_code(error),
-        ) from error
 
 
 def _render(output: Output, *, with_time: bool = True) -> Render:

@@ -21,6 +21,7 @@ from select import PIPE_BUF
 from time import monotonic
 from typing import Protocol
 
+from zkd.base.system.files import open_descriptor
 from zkd.base.system.ownership import adopt, make_folder
 from zkd.base.system.rights import keep_access, open_log
 from zkd.telemetry.logs.format import PRIORITIES, LogEvent, as_fields
@@ -180,22 +181,17 @@ class FileSink:
         folder = self._path.parent
         if not folder.is_dir():
             folder.mkdir(parents=True, exist_ok=True)
-            fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) as fd:
                 keep_access(fd, self._folder)
-            finally:
-                os.close(fd)
 
     def _rotate(self) -> None:
         """One process renames; the others find the file moved and open the new one."""
-        lock = os.open(f"{self._path}.lock", os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
-        try:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC
+        with open_descriptor(Path(f"{self._path}.lock"), flags, 0o640) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not self._moved():
                 self._shift()
             self._reopen()
-        finally:
-            os.close(lock)
 
     def _shift(self) -> None:
         for number in range(self._keep - 1, 0, -1):
