@@ -157,8 +157,6 @@ def nearest(name: str) -> str | None:
 
 PENDING: tuple[str, ...] = ("IPAuthenticationProvider.*",)
 """Keys that are validated but have no effect. A test compares them with what the server reads."""
-ENSEMBLE_ONLY = "Ensemble"
-"""Section whose keys mean nothing to a standalone server: there they are not worth a warning."""
 
 
 def is_pending(key: Key) -> bool:

@@ -11,12 +11,12 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
-from zkd.base.errors import OperatorError, system_code
+from zkd.base.errors import os_errors_as
 from zkd.base.system import cgroup
 from zkd.config import default_acls, keys, memory, needs, tenants
 from zkd.config.findings import Level
 from zkd.config.key import KeyAction
-from zkd.config.keys import ENSEMBLE_ONLY, is_pending
+from zkd.config.keys import is_pending
 from zkd.config.kinds import INT_MAX, show_ms
 from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
@@ -133,13 +133,9 @@ def _folders(settings: Settings, environ: Mapping[str, str]) -> None:
 
 def _absolute(path: Path) -> Path:
     """Raises OperatorError for a relative path if the current directory has been removed."""
-    try:
+    what = "the path is relative, but the working directory does not exist"
+    with os_errors_as(what, path, "use an absolute path"):
         return path.absolute()
-    except OSError as error:
-        what = f"the path is relative, but the working directory does not exist: {error.strerror}"
-        raise OperatorError(
-            what, str(path), "use an absolute path", code=system_code(error)
-        ) from error
 
 
 def check(settings: Settings, distributed: bool, has_client_address: bool) -> None:
@@ -182,7 +178,7 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
                 settings.add(
                     Level.ERROR, key, what, f"add a line such as {key}=10", code="missing_key"
                 )
-    _check_pending(settings, distributed)
+    _check_pending(settings)
 
 
 def _check_units(settings: Settings) -> None:
@@ -200,7 +196,7 @@ def _check_units(settings: Settings) -> None:
             )
 
 
-def _check_pending(settings: Settings, distributed: bool) -> None:
+def _check_pending(settings: Settings) -> None:
     """Tell what is asked for and not given: a silent difference would be found in an outage."""
     names = []
     for name in settings.raw:
@@ -208,7 +204,7 @@ def _check_pending(settings: Settings, distributed: bool) -> None:
         if key is None or key.action in (KeyAction.IGNORE, KeyAction.REFUSE) or not is_pending(key):
             continue
         as_default = not key.is_pattern and settings.values.get(key.attribute) == key.default
-        if not as_default and (distributed or key.section != ENSEMBLE_ONLY):
+        if not as_default:
             names.append(name)
     if names:
         what = f"these keys have no effect in zkd: {', '.join(names)}"

@@ -194,11 +194,10 @@ def test_what_is_not_acted_on_yet_is_said() -> None:
 def test_a_key_that_is_not_acted_on_yet_warns_unless_it_says_the_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keys, "PENDING", ("pathStats.*", "jvm.pause.*", "initLimit"))
+    monkeypatch.setattr(keys, "PENDING", ("pathStats.*", "jvm.pause.*"))
     told = {"dataDir": str(tmp_path), "pathStats.delay": "9", "jvm.pause.monitor": "true"}
-    [warning] = load(None, {**told, "initLimit": "5"}).warnings
+    [warning] = load(None, told).warnings
     assert matches(warning, "ignored_key", "pathStats.delay", "jvm.pause.monitor")
-    assert "initLimit" not in warning.what
     assert warning.level is Level.WARNING
 
 
