@@ -39,13 +39,7 @@ from urllib.parse import parse_qs
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
-from prometheus_client.core import (
-    CounterMetricFamily,
-    GaugeMetricFamily,
-    HistogramMetricFamily,
-    Metric,
-    SummaryMetricFamily,
-)
+from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
 from zkd.plugins import support
@@ -108,15 +102,10 @@ def by_names(family: MetricFamily, names: str) -> Iterator[Metric]:
 
 
 def _empty(family: MetricFamily) -> Metric:
-    labels = [family.label] if family.label else []
-    if family.kind == "gauge":
-        return GaugeMetricFamily(family.name, family.help, labels=labels)
-    if family.kind == "summary":
-        return SummaryMetricFamily(family.name, family.help, labels=labels)
-    if family.kind == "histogram":
-        return HistogramMetricFamily(family.name, family.help, labels=labels)
+    if family.kind != "counter":
+        return Metric(family.name, family.help, family.kind)
     if family.name.endswith(TOTAL):
-        return CounterMetricFamily(family.name, family.help, labels=labels)
+        return Metric(family.name.removesuffix(TOTAL), family.help, "counter")
     return Metric(family.name, family.help, "unknown")
 
 

@@ -62,20 +62,19 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
         with _unpacked(path, config) as (reader, _):
             findings = check_tree_file(reader.path, None, tree_settings(config))
             if findings:
-                what = f"the snapshot is damaged: {findings[0].what}"
-                raise OperatorError(
-                    what, str(path), "send another snapshot", code="snapshot_damaged"
-                )
+                raise _damaged(path, findings[0].what)
             if not other_ensemble:
                 folders = config.data_dir, config.data_log_dir
                 option = "?other_ensemble=true"
                 require_related(ensemble_of(path, reader), str(path), *folders, option)
             return reader.zxid
     except (apsw.Error, UnicodeDecodeError) as error:
-        what = f"the snapshot is damaged: {error}"
-        raise OperatorError(
-            what, str(path), "send another snapshot", code="snapshot_damaged"
-        ) from error
+        raise _damaged(path, str(error)) from error
+
+
+def _damaged(path: Path, reason: str) -> OperatorError:
+    what = f"the snapshot is damaged: {reason}"
+    return OperatorError(what, str(path), "send another snapshot", code="snapshot_damaged")
 
 
 def main() -> int:

@@ -80,7 +80,7 @@ def listen_for_admin(config: Config) -> list[socket.socket]:
         return []
 
 
-def _overlap(one: SocketAddress, other: SocketAddress) -> bool:
+def overlap(one: SocketAddress, other: SocketAddress) -> bool:
     """Return whether a listener on one address makes the other address appear to be in use."""
     same_port = one.family == other.family and one.address[1] == other.address[1] != 0
     return same_port and (
@@ -94,7 +94,7 @@ def _port(
     """Bind the client port of the setting `key`; return each front-end's sockets. First check that
     the port is free, because SO_REUSEPORT would silently share it with another server. The check
     omits the addresses on which this server listens already (`own`)."""
-    others = [place for place in wanted if not any(_overlap(place, held) for held in own)]
+    others = [place for place in wanted if not any(overlap(place, held) for held in own)]
     try:
         checked = dict(zip(others, network.unused(others), strict=True))
         free, backlog = [checked.get(place, place) for place in wanted], listen_backlog(config)

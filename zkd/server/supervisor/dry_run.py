@@ -11,7 +11,6 @@ from functools import partial
 from itertools import combinations
 from pathlib import Path
 
-from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.base.system import network, rights, service_user
 from zkd.base.system.network import SocketAddress
@@ -28,6 +27,7 @@ from zkd.server.frontend.ports import tls
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
 from zkd.server.supervisor import client_ports
+from zkd.server.supervisor.client_ports import overlap
 from zkd.storage import identity
 from zkd.storage.errors import LogMissing
 from zkd.storage.files import find_log
@@ -148,7 +148,7 @@ def _ports(config: Config) -> None:
     if config.distributed:
         wanted |= _member_ports(config)
     for (key, places), (other_key, others) in combinations(wanted.items(), 2):
-        if shared := [place for place in places if any(_overlap(place, other) for other in others)]:
+        if shared := [place for place in places if any(overlap(place, other) for other in others)]:
             what = f"{key} and {other_key} use the same address and port"
             raise OperatorError(
                 what,
@@ -193,12 +193,6 @@ def _member_ports(config: Config) -> dict[str, list[SocketAddress]]:
     if not election and config.election_port_bind_retry > 0:  # otherwise the member waits
         raise refusals[0]
     return {f"the quorum port of {key}": quorum, f"the election port of {key}": election}
-
-
-def _overlap(one: SocketAddress, other: SocketAddress) -> bool:
-    if one.family != other.family or not 0 < one.address[1] == other.address[1]:
-        return False
-    return one.host == other.host or one.host in WILDCARDS or other.host in WILDCARDS
 
 
 def _runtime_dir(config: Config) -> None:

@@ -29,6 +29,7 @@ from zkd.telemetry.metrics.table import (
     SECONDS,
     SETS,
     SUMMARIES,
+    SUMMARY_SETS,
     TABLE,
     MetricType,
     Spec,
@@ -124,12 +125,7 @@ def _lines(spec: Spec, name: str, value: Any) -> Iterator[tuple[str, Number]]:
     if kind in HISTOGRAMS:
         yield f"{name}_count", sum(value[0])
         yield f"{name}_sum", value[1]
-    elif kind in (
-        MetricType.BASIC,
-        MetricType.ADVANCED,
-        MetricType.BASIC_SET,
-        MetricType.ADVANCED_SET,
-    ):
+    elif kind in SUMMARIES or kind in SUMMARY_SETS:
         count, total, low, high, samples = value
         yield f"avg_{name}", average(total, count)
         yield f"min_{name}", low

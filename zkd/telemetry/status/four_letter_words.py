@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from zkd.base.bus.queries import Part
     from zkd.config import Config
 
-__all__ = ["WORDS", "Gathered", "allowed", "parts", "refusal", "render"]
+__all__ = ["WORDS", "Gathered", "parts", "refusal", "render"]
 
 Line = str | tuple[str, str]
 """One line of an answer; a pair is written with a tab between its parts."""
@@ -94,15 +94,6 @@ def parts(word: str) -> frozenset[Part]:
     long.
     """
     return _PARTS.get(word, frozenset())
-
-
-def allowed(word: str, config: Config, peer_address: str) -> bool:
-    """Whether a client at this numeric address may send this word.
-
-    `4lw.commands.whitelist` counts for everybody; without that key the harmless words are for
-    loopback alone (`zkd.config` has the rule).
-    """
-    return config.four_letter_allowed(word, peer_address)
 
 
 def refusal(word: str, why: str = "") -> bytes:

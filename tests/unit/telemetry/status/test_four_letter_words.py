@@ -469,18 +469,16 @@ def test_by_default_loopback_may_read_and_others_may_only_see_srvr(
     config: configuration.Config,
 ) -> None:
     for address in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):
-        assert four_letter_words.allowed("mntr", config, address)
-        assert not four_letter_words.allowed("crst", config, address)
-    assert not four_letter_words.allowed("mntr", config, "192.0.2.1")
-    assert four_letter_words.allowed("srvr", config, "192.0.2.1")
+        assert config.four_letter_allowed("mntr", address)
+        assert not config.four_letter_allowed("crst", address)
+    assert not config.four_letter_allowed("mntr", "192.0.2.1")
+    assert config.four_letter_allowed("srvr", "192.0.2.1")
 
 
 def test_an_explicit_whitelist_counts_for_everybody(tmp_path: Path) -> None:
     config = load(tmp_path, **{"4lw.commands.whitelist": "mntr, crst"})
     for address in ("127.0.0.1", "192.0.2.1"):
-        allowed = {
-            w for w in four_letter_words.WORDS if four_letter_words.allowed(w, config, address)
-        }
+        allowed = {w for w in four_letter_words.WORDS if config.four_letter_allowed(w, address)}
         assert allowed == {"mntr", "crst", "srvr"}
 
 
@@ -498,6 +496,6 @@ def test_parts_name_what_grows(config: configuration.Config) -> None:
 @pytest.mark.parametrize("word", sorted(four_letter_words.WORDS))
 def test_a_star_allows_every_word_and_the_manual_describes_it(word: str, tmp_path: Path) -> None:
     config = configuration.load(None, {"dataDir": str(tmp_path), "4lw.commands.whitelist": "*"})
-    assert four_letter_words.allowed(word, config, "192.0.2.1")
+    assert config.four_letter_allowed(word, "192.0.2.1")
     manual = (Path(__file__).parents[4] / "docs" / "admin.md").read_text()
     assert any(f"`{word}`" in row.split(" | ")[0] for row in manual.splitlines() if row[:1] == "|")

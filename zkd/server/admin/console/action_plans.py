@@ -60,7 +60,7 @@ def make(call: Call, wish: Wish) -> Planned:
     committed = history_routes.committed_including(call, wish.zxid + 1)
     history_routes.demand_later(call, wish.zxid, after)
     limits, settings = Limits(wish, call.config.console_restore_znodes), call.console.settings
-    shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
+    shows_deleted = history_routes.sees_deleted(call, wish.path)
     with past.opened(call.config, committed, limits.check_tree) as timeline, ExitStack() as stack:
         point = past.point_at(timeline, wish.zxid)
         action = _action(call, timeline, limits)

@@ -278,12 +278,12 @@ def demand_later(call: Call, zxid: int, after: int) -> None:
         raise _deleted_hidden(call)
 
 
-def sees_deleted(call: Call, path: str, *, or_below: bool = False) -> bool:
-    """Whether the caller may ask for the znodes that were deleted at a path. `or_below`: DELETE on
-    the znode at this path is enough too. The ACLs of the deleted znodes apply in any case."""
+def sees_deleted(call: Call, path: str) -> bool:
+    """Whether the caller may ask for the znodes that were deleted at a path. DELETE on the znode at
+    this path is enough too. The ACLs of the deleted znodes apply in any case."""
     if _deleted_since(call, path) is not None:
         return True
-    own = call.console.frontends.znodes([path]).get(path) if or_below else None
+    own = call.console.frontends.znodes([path]).get(path)
     return own is not None and call.caller.may(own.acl, Perm.DELETE, path.rstrip("/") + "/")
 
 
@@ -344,7 +344,7 @@ def subtree_changes(call: Call) -> Json:
     with past.opened(call.config, committed(call)) as timeline:
         _fill(timeline, page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
-    shows_deleted = sees_deleted(call, path, or_below=True)
+    shows_deleted = sees_deleted(call, path)
     actions = {run: action for action in actions_of(page) for run in action.runs}
     entries = [(run, entry) for run in page.runs for entry in run.entries.values()]
     names, has_gaps = _names(call, path, [pair[1] for pair in entries], shows_deleted=shows_deleted)

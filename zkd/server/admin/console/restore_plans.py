@@ -159,7 +159,7 @@ def make(call: Call, wish: Wish) -> Planned:
     committed = history_routes.committed_including(call, wish.zxid)
     history_routes.demand_later(call, wish.zxid, after)
     limits = Limits(wish, call.config.console_restore_znodes)
-    shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
+    shows_deleted = history_routes.sees_deleted(call, wish.path)
     with past.opened(call.config, committed, limits.check_tree) as timeline:
         point = past.point_at(timeline, wish.zxid)
         settings = call.console.settings

@@ -12,7 +12,7 @@ import json
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -29,7 +29,6 @@ from zkd.config.kinds import Network
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin import gate, whole_tree
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.gate import Denied, Need, Requester
 from zkd.server.admin.metrics import AdminMetrics
 from zkd.server.admin.own_views import OwnViews
@@ -85,14 +84,6 @@ class Site:
     """The pages of plugins by path; None until the plugins have been loaded."""
     busy: int = 0
     """Requests that pages are answering."""
-    trail: Trail = field(init=False)
-    link: OperatorLink = field(init=False)
-    logins: AdminLogins = field(init=False)
-    frontends: FrontEnds = field(init=False)
-    buffers: Buffers = field(init=False)
-    gate_threads: ThreadPoolExecutor = field(init=False)
-    scan_thread: ThreadPoolExecutor = field(init=False)
-    """Reads the ACLs of the whole tree, for one caller at a time."""
 
     def __post_init__(self) -> None:
         self.trail = Trail(self.config, self.log, self.schemes, self.metrics.registry)
@@ -102,6 +93,7 @@ class Site:
         self.buffers = Buffers(budget.ADMIN_QUEUE.of(self.config.memory_budget))
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
         self.scan_thread = ThreadPoolExecutor(1, thread_name_prefix="acls")
+        """Reads the ACLs of the whole tree, for one caller at a time."""
 
     async def gather(
         self, query: Query, limit_s: float = ANSWER_LIMIT_S

@@ -88,7 +88,7 @@ class Words:
         self._request_metrics.word_received()
         stranger = is_stranger(config, has_certificate=bool(client.origin.certificate))
         stranger |= not is_whitelisted(config, word)
-        if not four_letter_words.allowed(word, config, client.address[0]):
+        if not config.four_letter_allowed(word, client.address[0]):
             send(four_letter_words.refusal(word))
             return
         tls = client.transport.get_extra_info("ssl_object")
