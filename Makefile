@@ -85,10 +85,12 @@ check: $(VENV)/.kerberos $(BIOME)  ## ruff and mypy; Biome for the console's Jav
 test: announce $(VENV)/.dev $(COMPILE_ONCE) bytecode  ## for each change: also the tests on real servers; needs no root
 	$(BIN)/python -m pytest --tier=test -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
+# At its end, the checkout's owner gets the files that root has made there.
 test-rest: $(FOR_TESTS)  ## the tests that need root, Java or other programs; installs Debian packages
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
 	    echo "the tests that need this download will try it again"
-	$(BIN)/python -m pytest --tier=rest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
+	trap 'chown -R --from=root --reference=Makefile .' EXIT; \
+	    $(BIN)/python -m pytest --tier=rest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
 # The program sets up the rest itself, after it has checked the names and the commit.
 release: $(VENV)/.dev  ## for each release: CI and the suites that are due, or those in NAME='...'; one verdict
