@@ -10,6 +10,7 @@ import os
 import pwd
 import re
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from typing import Final
 
 import psutil
 
+from zkd.base import syscalls
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system.files import open_descriptor
 from zkd.config import Finding, Level
@@ -234,8 +236,15 @@ def _of_process(process: psutil.Process, words: list[str]) -> OldServer | None:
             service.environ,
             lambda name: os.fsdecode(read_file(Path(service.directory, name))),
         )
-    started = process.create_time() + 2  # psutil has the boot's time only in whole seconds
-    return None if java is None else OldServer(service, java, process.pid, started=started)
+    return None if java is None else OldServer(service, java, process.pid, started=_start_of(files))
+
+
+def _start_of(files: Path) -> float:
+    """Return the Unix time of a process's start, rounded up. psutil needs /proc/stat for that,
+    which ProcSubset=pid hides."""
+    ticks = int((files / "stat").read_bytes().rpartition(b")")[2].split()[19])
+    booted = time.time() - time.clock_gettime(syscalls.CLOCK_BOOTTIME)
+    return booted + ticks / os.sysconf("SC_CLK_TCK") + 1
 
 
 def _inspect_start(server: OldServer) -> None:
