@@ -95,8 +95,7 @@ def rows_of(
 
 def _found(seen: tuple[Any, ...]) -> SortedRow:
     """Return the row of a request in a front-end's answer (frontend/request_metrics.py)."""
-    at, address, port, session, op, path, size, together, ms, *more = seen
-    xid, parts = more or (0, ())
+    at, address, port, session, op, path, size, together, ms, xid, parts = seen
     row = RequestRow(
         stamp(at), f"{address}:{port}", hexadecimal(session), op, op_name(op), path, size,
         together, round(ms, 3), operations=_operations(parts),
