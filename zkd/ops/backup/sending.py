@@ -105,7 +105,7 @@ class Sender:
         committed: Callable[[], int | None],
         recent_callers: Callable[[], list[Caller]],
         progress: Progress,
-        flush: Callable[[], None],
+        flush: Callable[[], object],
     ) -> None:
         """`committed` returns up to where a member's log is committed, None if that is unknown.
         `recent_callers` returns those that the server's history may not have stored yet. `flush`

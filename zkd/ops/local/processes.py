@@ -88,14 +88,9 @@ def committed_of(config: Config) -> int | None:
 
 def refresh_tree_file(
     config: Config, within_s: float = FLUSH_WITHIN_S, age_s: float = TREE_AGE_S
-) -> None:
+) -> bool:
     """Wait until the tree file has all changes older than `age_s`, for a reader that does not
-    replay the log. Gives up after `within_s`, or if storage is stopped or does not answer."""
-    try_refresh(config, within_s, age_s)
-
-
-def try_refresh(config: Config, within_s: float, age_s: float) -> bool:
-    """Wait as `refresh_tree_file` does, and return whether the file has the changes."""
+    replay the log. Returns False after `within_s`, or if storage is stopped or does not answer."""
     deadline = time.monotonic() + within_s
 
     def ask_storage(query: Query) -> Reply:

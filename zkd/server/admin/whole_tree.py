@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from zkd.base.jute.protocol import Perm
 from zkd.config import Config
-from zkd.ops.local.processes import FLUSH_WITHIN_S, try_refresh
+from zkd.ops.local.processes import refresh_tree_file
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.gate import BY_LINK, ROLES, Denied, Need, Requester
@@ -31,7 +31,7 @@ def demand_tree(config: Config, need: Need, caller: Requester) -> None:
     """Raise Denied unless the caller has the role of a need, or the right on every znode."""
     if caller.acts_as(ROLES[need]):
         return
-    if not try_refresh(config, FLUSH_WITHIN_S, age_s=0):
+    if not refresh_tree_file(config, age_s=0):
         raise Denied("unavailable", _UNREAD)
     try:
         with scans.tree_file(config) as reader:

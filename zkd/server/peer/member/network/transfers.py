@@ -64,7 +64,7 @@ class SyncTransfers:
         tasks: Tasks,
         metrics: MemberMetrics,
         send_failed: Callable[[Exception], None],
-        refresh_tree: Callable[[], None],
+        refresh_tree: Callable[[], object],
         lacked_room: Callable[[], None],
     ) -> None:
         """Start without transfers. `send_failed` gets each error in synchronizing a learner.
