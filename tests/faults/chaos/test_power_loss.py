@@ -226,9 +226,8 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
                     restore_copy(server, snapshot)
 
 
-@pytest.mark.parametrize("key", ["log.retain", "log.values.threshold"])
-def test_removal_of_value_files(disk: Disk, key: str) -> None:
-    """With 0 for the key, a server purges the files, or moves their contents into the rows."""
+def test_removal_of_value_files(disk: Disk) -> None:
+    """With log.retain=0, a server purges the files."""
     settings = VALUES | {"history.retain": "off", "flush.interval": "20"}
     with server_on(disk, settings) as server:
         for _ in range(2):
@@ -236,7 +235,8 @@ def test_removal_of_value_files(disk: Disk, key: str) -> None:
             written(server)
             tree = moments.served(server.port)
             server.kill()
-    with server_on(disk, settings | {key: "0"}) as server, FileSteps(disk, SEED, ROUNDS) as steps:
+    settings["log.retain"] = "0"
+    with server_on(disk, settings) as server, FileSteps(disk, SEED, ROUNDS) as steps:
         server.spawn(steps.environment)
         until(lambda: not value_files(disk.directory / "data"))
         server.kill()

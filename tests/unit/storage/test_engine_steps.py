@@ -264,13 +264,11 @@ def test_a_member_replays_what_is_committed_before_it_ends_all_sessions(server):
 def test_a_start_reports_the_progress_of_conversions(server, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(formats, "TREE", 1)
-        server.open(log_values_threshold=100), server.write(1, 200), server.close(flushes=True)
+        server.open(), server.write(1, 200), server.close(flushes=True)
     steps = []
-    arguments = {
-        name: lambda *_, name=name: steps.append(name) for name in ("progress", "migrating")
-    }
-    assert server.open(arguments, log_values_threshold=0).migration.old_format == 1
-    assert set(steps) == arguments.keys()
+    engine = server.open({"migrating": lambda *counts: steps.append(counts)})
+    assert engine.migration.old_format == 1
+    assert steps
 
 
 def test_a_start_on_a_full_disk_tries_once_more_without_the_reserve(server, monkeypatch):

@@ -628,26 +628,6 @@ def test_a_transaction_of_the_size_of_a_reference_needs_no_file(both, monkeypatc
         assert reader.body(1) == row(1, 52)[1]
 
 
-def test_values_return_to_their_rows_file_by_file_and_reach_the_main_file(large, tmp_path):
-    log, reader = large
-    log.values.file_limit = 1
-    for first in (1, 3, 5):
-        log.append(rows(first, [100, 100]))
-    log.purge(1, 1)
-    steps, seen = [], statements(log.db)
-
-    def progress(*counts):
-        assert log.db.execute("PRAGMA wal_checkpoint(NOOP)").get[1:] == (log.wal_frames,) * 2
-        steps.append((*counts, len(value_files(tmp_path))))
-
-    log.absorb_values(progress)
-    assert steps == [(1, 5, 2), (3, 5, 1), (5, 5, 0)]
-    assert [sql for sql, _ in seen].count("PRAGMA synchronous = FULL") == 3 * 4
-    assert list(reader.read(1)) == rows(2, [100] * 5)
-    log.purge(6, 6)
-    log.absorb_values(pytest.fail)
-
-
 @pytest.mark.parametrize("loss", ["missing", "short"])
 def test_a_lost_value_is_damage_that_names_its_file(tmp_path, loss):
     with opened(tmp_path, values_threshold=100) as (log, _):

@@ -117,12 +117,8 @@ class ModelLog:
         self.set(generation=number, converted=number if is_converted else -1)
         return lambda: log.name_tree(number, is_converted=is_converted), "log.truncate", None
 
-    def absorb_values(self, log):
-        self.large = set()
-        return lambda: log.absorb_values(None), "log.purge", None
 
-
-CHANGES = ["append"] * 9 + ["purge"] * 3 + ["truncate", "give_up", "replace", "absorb_values"]
+CHANGES = ["append"] * 9 + ["purge"] * 3 + ["truncate", "give_up", "replace"]
 CHANGES += ["set_epochs", "open_incarnation", "mark_incomplete", "name_tree"]
 
 
@@ -190,7 +186,7 @@ def change(model, log, reader):
     assert call() == result
     log.db.exec_trace = None
     usual = FULL if model.syncs else OFF
-    if name == "absorb_values" or len(log.values.files) < had_files:
+    if len(log.values.files) < had_files:
         assert set(commits) == {FULL}
     elif name == "purge":
         assert commits == [NORMAL if model.syncs else OFF] * bool(result)

@@ -18,7 +18,6 @@ from test_undo import kept, replaced, undone
 
 from tests.harness.errors import assert_facts, matches, raises
 from zkd.base import failpoints
-from zkd.base.errors import OperatorError
 from zkd.storage.errors import FilesLost, LogBehind, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, value_files, value_path
 from zkd.storage.repair.check import check
@@ -326,17 +325,13 @@ def test_a_member_keeps_the_files_of_its_lost_log(scene):
     assert len(value_files(aside)) == 3
 
 
-@pytest.mark.parametrize("point", ["log.purge", "log.values-unlisted"])
-def test_the_values_return_to_their_rows_even_after_an_interruption(scene, point):
+def test_a_threshold_of_0_stops_new_files_and_keeps_the_others_readable(scene):
     scene.kill()
-    failpoints.arm(f"{point}=eio:2")
-    with pytest.raises(OperatorError):
-        open_engine(scene.folder, OFF)
-    assert scene.state() == (3, 2)
+    scene.engine = open_engine(scene.folder, OFF)
+    scene.engine.open_incarnation()
+    scene.write(3000, 3000)
     scene.assert_recovers(OFF)
-    assert scene.state() == (1, 0)
-    with scene.reader() as reader:
-        assert list(reader.db.execute("SELECT zxid, body FROM txn")) == scene.rows
+    assert scene.state() == (3, 3)
 
 
 def test_a_member_keeps_the_files_that_an_older_log_does_not_list(tmp_path):

@@ -177,8 +177,8 @@ class OwnSettings:
         "Total size from which the large transactions of one batch are written to a value file "
         "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
         note="Transactions are large from 1 kB. Raise the threshold if fsync is slow. "
-        "0 disables value files, and the next start moves their contents into "
-        "transactions.db. With forceSync=no or autopurge.purgeInterval=0, none are written.",
+        "With 0, forceSync=no or autopurge.purgeInterval=0, no value files are written. "
+        "Existing files remain until their transactions are purged.",
         minimum=0,
     )
     history_retain: kinds.Retention = own(

@@ -18,7 +18,7 @@ from zkd.base import failpoints
 from zkd.base.bus.messages import Txn
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
-from zkd.storage import database, formats, identity
+from zkd.storage import database, identity
 from zkd.storage.errors import LogBehind, LogCorrupt, LogMissing, TreeDamaged, inaccessible
 from zkd.storage.files import (
     END_SESSIONS_NAME,
@@ -194,8 +194,6 @@ def _open_files(
             if not opened.must_synchronize:  # an incomplete log may be replaced by the right one
                 for path in log.values.unlisted():
                     path.unlink()
-                if log.meta.format != formats.LOG and not settings.log_values_threshold:
-                    log.absorb_values(progress)
             tree, opened.migration = migrated(log, tree, settings, migrating)
             opened.tree = tree
             opened.committed = max(

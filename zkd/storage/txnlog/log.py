@@ -343,23 +343,6 @@ class LogWriter:
         self.meta.format = form
         self.values.remove(unused)
 
-    def absorb_values(self, progress: Callable[[int, int], None] | None) -> None:
-        """Move the transactions of all value files into their rows, which returns the log to the
-        format of earlier releases. `progress` gets the rows done and their total."""
-        ends = sorted([file.last for file in self.values.files.values()])
-        after = self.meta.purged_to
-        total = self.count(after)
-        for last in ends or [after]:
-            updates: list[tuple[str, Sequence[Any]]] = []
-            for row in self._reader.run(_all, self.db, self._reader, REFERENCES, (after, last)):
-                updates.append(("UPDATE txn SET body = ?2 WHERE zxid = ?1", row))
-            self._release(last, updates, "log.purge", "FULL")
-            with self.syncing("FULL"):
-                database.checkpoint(self.db)
-            after = last
-            if progress is not None and total:
-                progress(total - self.count(last), total)
-
     def crc_at(self, zxid: int) -> int:
         """Return the CRC of the last row up to `zxid`, or else of the last purged row."""
         row: Any = self._execute(CRC_UP_TO, (zxid,)).fetchone()
