@@ -56,7 +56,6 @@ from zkd.plugins.api import (
     flag,
     hookimpl,
 )
-from zkd_metrics_prometheus.exposition import Exposition
 
 if TYPE_CHECKING:
     from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -201,29 +200,7 @@ class Application:
         self._scrapers = None if listed is None else set(filter(None, listed.split(",")))
         self._guard = support.CrossSiteGuard(config)
         self._counters = config.get("metrics.counter.names", AS_3_9).strip().lower()
-        self._named = self._answering(read_metrics, named=True)
-        self._nameless = self._answering(read_metrics, named=False)
-
-    def _answering(self, read_metrics: ReadMetrics, *, named: bool) -> WSGIApplication:
-        collector = ZkdCollector(
-            read_metrics, named=named, closed=self._closed, counters=self._counters
-        )
-        exposition = Exposition(partial(by_names, names=self._counters))
-
-        def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-            request = environ["REQUEST_METHOD"], environ["PATH_INFO"], environ.get("QUERY_STRING")
-            if request != ("GET", "/metrics", ""):
-                # `name[]` selects among the names that are read at registration.
-                registry = CollectorRegistry(auto_describe="name[]" in parse_qs(request[2]))
-                registry.register(collector)
-                library: WSGIApplication = make_wsgi_app(registry)
-                return library(environ, start_response)
-            wishes = environ.get("HTTP_ACCEPT", ""), environ.get("HTTP_ACCEPT_ENCODING", "")
-            headers, body = exposition.answer(collector.shown(), *wishes)
-            start_response("200 OK", headers)
-            return [body]
-
-        return answer
+        self._read_metrics = read_metrics
 
     def __call__(
         self, environ: WSGIEnvironment, start_response: StartResponse, *, known: bool = False
@@ -240,8 +217,16 @@ class Application:
         if self._scrapers is not None and self._scrapers.isdisjoint(environ.get(COMMON_NAMES, ())):
             known = False
         named = self._public or known
+        collector = ZkdCollector(
+            self._read_metrics, named=named, closed=self._closed, counters=self._counters
+        )
+        # `name[]` selects among the names that are read at registration.
+        selects = "name[]" in parse_qs(environ.get("QUERY_STRING"))
+        registry = CollectorRegistry(auto_describe=selects)
+        answer: WSGIApplication = make_wsgi_app(registry)
         try:
-            return (self._named if named else self._nameless)(environ, start_response)
+            registry.register(collector)
+            return answer(environ, start_response)
         except TimeoutError:
             return _refuse(start_response, 503, "The admin process is busy. Try again.")
 
