@@ -49,7 +49,7 @@ def show(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     from rich.text import Text
 
     lines = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
-    widths = [max(map(_width, column)) for column in zip(*lines, strict=True)]
+    widths = [max(map(terminal.width, column)) for column in zip(*lines, strict=True)]
     room = terminal.columns()
     if room is not None and sum(widths) + 2 * (len(widths) - 1) > room and len(lines) > 1:
         for line in lines[1:]:
@@ -61,16 +61,7 @@ def show(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
 
 
 def _padded(text: str, size: int) -> str:
-    return text + " " * (size - _width(text))
-
-
-def _width(text: str) -> int:
-    """The columns of a terminal that the text takes."""
-    if text.isascii():
-        return len(text)
-    from rich.cells import cell_len
-
-    return cell_len(text)
+    return text + " " * (size - terminal.width(text))
 
 
 # -- tables that are printed row by row, before the widths of later rows are known -----------------

@@ -1,7 +1,7 @@
 """Wraps text to the width of a terminal. Output to a pipe or a file is not wrapped.
 
 Lines are broken between words. A command is never split, because its parts would be pasted as
-separate commands. `zkd serve` uses this module, so it imports no third-party library.
+separate commands. `zkd serve` uses this module, so rich is imported only for non-ASCII text.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import json
 import os
 import re
 import sys
-import unicodedata
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 from typing import Final, TextIO
@@ -43,8 +42,9 @@ def width(text: str) -> int:
     """The columns of a terminal that a text takes."""
     if text.isascii():
         return len(text)
-    visible = (char for char in text if not unicodedata.combining(char))
-    return sum(1 + (unicodedata.east_asian_width(char) in "WF") for char in visible)
+    from rich.cells import cell_len
+
+    return cell_len(text)
 
 
 def filled(pieces: Iterable[str], room: int, indent: int = INDENT, gap: str = " ") -> list[str]:
