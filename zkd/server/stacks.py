@@ -15,6 +15,8 @@ import signal
 import sys
 import threading
 import time
+import traceback
+from itertools import islice
 from types import FrameType
 from typing import Final
 
@@ -52,13 +54,9 @@ def of_threads(interrupted: FrameType | None) -> dict[str, str]:
     return by_thread
 
 
-def _line(frame: FrameType | None) -> str:
-    calls: list[Call] = []
-    while frame is not None and len(calls) < FRAMES_MAX:
-        code = frame.f_code
-        calls.append((code.co_filename, frame.f_lineno, code.co_name))
-        frame = frame.f_back
-    return _joined(calls)
+def _line(innermost: FrameType) -> str:
+    frames = islice(traceback.walk_stack(innermost), FRAMES_MAX)
+    return _joined([(one.f_code.co_filename, line, one.f_code.co_name) for one, line in frames])
 
 
 def _joined(calls: list[Call]) -> str:
