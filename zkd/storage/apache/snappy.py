@@ -17,7 +17,7 @@ EXPANSION_MAX = 22
 """The densest element of a block is a copy of 64 bytes, which takes 3 bytes."""
 READ_BYTES = 1 << 20
 BLOCK_BYTES = 32 << 10
-"""The number of uncompressed bytes in each block that is written, as in snappy-java."""
+"""The maximum number of uncompressed bytes in a block that is written, as in snappy-java."""
 VERSION = 1
 
 
@@ -88,13 +88,12 @@ class SnappyReader(io.RawIOBase):
 
 
 class SnappyWriter(io.RawIOBase):
-    """A writable file whose bytes go to `target` as snappy-java compresses them. The last block is
-    written by `close`, which leaves `target` open."""
+    """A writable file whose bytes go to `target` as snappy-java compresses them. Each write ends a
+    block, so the caller has to buffer. `close` leaves `target` open."""
 
     def __init__(self, target: BinaryIO) -> None:
         super().__init__()
         self._target = target
-        self._buffer = bytearray()
         version = VERSION.to_bytes(4, "big")
         target.write(MAGIC + version + version)
 
@@ -102,24 +101,10 @@ class SnappyWriter(io.RawIOBase):
         return True
 
     def write(self, data: bytes) -> int:  # type: ignore[override]
-        """Buffer `data`, and compress and write each complete block."""
-        buffer = self._buffer
-        buffer += data
-        at = 0
-        while len(buffer) - at >= BLOCK_BYTES:
-            self._put(bytes(buffer[at : at + BLOCK_BYTES]))
-            at += BLOCK_BYTES
-        del buffer[:at]
-        return len(data)
-
-    def _put(self, block: bytes) -> None:
+        """Compress and write `data`, block by block."""
         from cramjam import snappy
 
-        packed = bytes(snappy.compress_raw(block))
-        self._target.write(len(packed).to_bytes(4, "big") + packed)
-
-    def close(self) -> None:
-        if not self.closed and self._buffer:
-            self._put(bytes(self._buffer))
-            self._buffer.clear()
-        super().close()
+        for at in range(0, len(data), BLOCK_BYTES):
+            packed = bytes(snappy.compress_raw(data[at : at + BLOCK_BYTES]))
+            self._target.write(len(packed).to_bytes(4, "big") + packed)
+        return len(data)
