@@ -53,11 +53,21 @@ def test_the_marks_lead_back_to_both_texts(monkeypatch) -> None:
         assert re.sub(r"\[-.*?-\]|\{\+|\+\}", "", marked) == new, seed
 
 
-def test_the_work_is_bounded() -> None:
-    def changes(count: int) -> int:
-        old, new = (state(5000, *down).decode() for down in ((), range(count)))
-        return "".join(words.changed_words(old, new) or ()).count("{+")
+def test_the_work_is_bounded(monkeypatch) -> None:
+    compared = 0
 
-    assert (changes(words.STEPS_MAX // 2), changes(words.STEPS_MAX // 2 + 1)) == (500, 1)
+    class Word(str):
+        __slots__ = ()
+        __hash__ = str.__hash__
+
+        def __eq__(self, other: object) -> bool:
+            nonlocal compared
+            compared += 1
+            assert compared < 30_000
+            return super().__eq__(other)
+
+    monkeypatch.setattr(words, "STEPS_MAX", 10_000)
+    old, new = (random.Random(seed).choices([Word("0"), Word("1")], k=5000) for seed in (1, 2))
+    assert len(words._changes(old, new)) == 1
     long = "a " * words.CHARACTERS_MAX
     assert words.changed_words(long, long + "b") is None
