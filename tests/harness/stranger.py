@@ -197,7 +197,7 @@ IGNORED = {
     *("czxid", "force", "conflicts", "delete_ephemerals", "other_ensemble"),  # guards of writes
     *("user", "password"),  # the header has the logins
     "streaming",  # only removes the body
-    *("scope", "until", "older"),  # narrow a plan of the whole subtree, or choose its side
+    *("scope", "older"),  # narrow a plan of the whole subtree, or choose its side
     "operation",  # chooses which permission `why` explains
 }
 """Optional parameters that are never sent. One that can add to an answer belongs in OPTIONAL."""
