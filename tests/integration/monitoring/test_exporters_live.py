@@ -154,7 +154,15 @@ def test_a_collector_gets_sums_gauges_and_histograms(exported: Exported) -> None
     assert {"deployment.environment", "service.name"} <= {one.key for one in attributes}
 
 
+@pytest.fixture
+def with_histograms(exported: Exported) -> None:
+    """The histograms of requests appear with the first request."""
+    exported.scraped.server.client().create("/first", sequence=True)
+    until(lambda: "zkd_request_seconds_bucket" in exported.scraped.text())
+
+
 @pytest.mark.needs("prometheus")
+@pytest.mark.usefixtures("with_histograms")
 def test_promtool_finds_no_fault_with_zkds_own_names(exported: Exported) -> None:
     """It reads all; what it says against Apache ZooKeeper's names stands for ever."""
     checked = subprocess.run(
@@ -172,6 +180,7 @@ def test_promtool_finds_no_fault_with_zkds_own_names(exported: Exported) -> None
 
 
 @pytest.mark.needs("prometheus")
+@pytest.mark.usefixtures("with_histograms")
 def test_prometheus_scrapes_a_running_server(exported: Exported, tmp_path: Path) -> None:
     port = free_port()
     config = {
