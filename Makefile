@@ -19,9 +19,7 @@ ZKD_DATA ?= zkd-data
 NAME :=
 ARGS :=
 JOBS ?= $(shell nproc)
-# The tests wait more than they compute. Those of `make test-rest` wait less, because they start JVMs.
-TEST_JOBS ?= $(shell expr $(JOBS) + 4)
-REST_JOBS ?= $(shell expr $(JOBS) + 2)
+TEST_JOBS ?= $(shell expr $(JOBS) + 2)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.
 KERBEROS := gssapi kerberos
 KERBEROS_PACKAGES := gcc libkrb5-dev
@@ -92,7 +90,7 @@ test-rest: $(FOR_TESTS)  ## the tests that need root, Java or other programs; in
 	@[ -e $(DOWNLOADED) ] || { $(BIN)/python -m tests.downloads && touch $(DOWNLOADED); } || \
 	    echo "the tests that need this download will try it again"
 	trap 'chown -R --from=root --reference=Makefile .' EXIT; \
-	    $(BIN)/python -m pytest --tier=rest -n $(REST_JOBS) $(ARGS) $(PYTEST_ARGS)
+	    $(BIN)/python -m pytest --tier=rest -n $(TEST_JOBS) $(ARGS) $(PYTEST_ARGS)
 
 # The program sets up the rest itself, after it has checked the names and the commit.
 release: $(VENV)/.dev  ## for each release: CI and the suites that are due, or those in NAME='...'; one verdict
@@ -148,7 +146,7 @@ announce:
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
 	@[ "$$ZKD_COMPILE" = 0 ] || [ -z "$(COMPILE_ONCE)" ] || ! $(UNCOMPILED) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
-	@echo "- runs the tests: about 10 minutes (make quick: 3 minutes)"
+	@echo "- runs the tests: about 12 minutes (make quick: 3 minutes)"
 
 system:
 	./.ci/system-packages $(SYSTEM_PACKAGES)
