@@ -1,12 +1,11 @@
 """One process's end of the bus: its inbox, and its connections to the other inboxes."""
 
-from __future__ import annotations
-
 import contextlib
+import socket
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import zmq
 
@@ -14,9 +13,6 @@ from zkd.base.bus.messages import Message, QueryMessage, ReplyMessage
 from zkd.base.bus.places import UNIX, ZEROMQ
 from zkd.base.bus.queries import Query, Reply, unpack
 from zkd.base.bus.sockets import Inbox, NoticeOutbox, Outbox, QueueOutbox, StreamOutbox
-
-if TYPE_CHECKING:
-    import socket
 
 LINGER_MS: Final = 500
 """The milliseconds for which a closed outbox still tries to deliver its queued messages."""

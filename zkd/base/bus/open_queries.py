@@ -5,13 +5,11 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import ReplyMessage
 from zkd.base.bus.queries import AskMembers, Query, pack
-
-if TYPE_CHECKING:
-    from zkd.base.bus.bus import Bus
 
 ANSWER_LIMIT_S: Final = 1.0
 """The seconds for which `OpenQueries` waits for the replies to a query."""

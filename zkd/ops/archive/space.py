@@ -9,8 +9,9 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from zkd.config import Config
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.retention import HistoryLimits, superfluous
 from zkd.storage.aging import ClockWatch
@@ -25,9 +26,6 @@ from zkd.storage.files import (
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space.rule import UNLIMITED
 from zkd.storage.space.survey import Archive, ArchiveSizes, VolumeSurvey, file_bytes
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 PAUSE: Final = 500
 """The pause after the listing of a directory, as a multiple of the CPU time that it took."""

@@ -8,14 +8,12 @@ import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import textfiles
+from zkd.config import Config
 from zkd.config.tls.names import common_names, stands_for, without_root
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 NO_CHECK: Final = "--no-hostname-verification"
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.S)

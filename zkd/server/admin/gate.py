@@ -17,16 +17,14 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from enum import Enum, StrEnum, auto
 from functools import cached_property, lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.jute.protocol import PERM_LETTERS, Perm, letters
 from zkd.config.logins import UNPROVED, client_port_accepts, login_key, login_required, proves
+from zkd.config.model import Config
 from zkd.tree import acl as acls
 from zkd.tree.acl import NO_PATH
 from zkd.tree.paths import ROOT
-
-if TYPE_CHECKING:
-    from zkd.config.model import Config
 
 Identities = tuple[tuple[str, str], ...]
 Grants = Callable[[bytes | None, int, Identities, str], bool]

@@ -4,19 +4,15 @@ The rules are in zkd/tree/room.py. In an ensemble, member/coordination/headroom.
 learners' reports.
 """
 
-from __future__ import annotations
-
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from zkd.base.bus.messages import RoomMessage
 from zkd.base.errors import NO_SPACE_MEND
+from zkd.server.peer.metrics import PeerMetrics
+from zkd.telemetry.logs import Log
+from zkd.tree.prepare import Preparer
 from zkd.tree.room import UNLIMITED, Footprints, Fullness, IsQuorum, limiting_member
-
-if TYPE_CHECKING:
-    from zkd.base.bus.messages import RoomMessage
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.telemetry.logs import Log
-    from zkd.tree.prepare import Preparer
 
 Report = tuple[int, int]
 """A zxid, and the bytes by which a member's tree may grow after that transaction."""

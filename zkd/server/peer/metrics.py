@@ -5,21 +5,18 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
+from zkd.server.child import Child
+from zkd.server.peer.sessions import SessionTable
+from zkd.storage.errors import RowDamaged
+from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.moments import Marks, known
 from zkd.telemetry.metrics.registry import Dump, Metrics
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import KEEPER
+from zkd.tree.state import TreeState
 from zkd.zab.zxid import counter_of, epoch_of
-
-if TYPE_CHECKING:
-    from zkd.server.child import Child
-    from zkd.server.peer.sessions import SessionTable
-    from zkd.storage.errors import RowDamaged
-    from zkd.telemetry.logs import Log
-    from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64
 """The number of event loop iterations that are buffered before the metrics are updated."""

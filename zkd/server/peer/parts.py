@@ -6,23 +6,21 @@ import math
 import os
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from zkd.base.bus.queries import Reply, Reset, Statistics
+from zkd.plugins.api import Config
 from zkd.plugins.auth import BUILT_IN, AuthRegistry
 from zkd.plugins.contradictions import contradictions
+from zkd.plugins.loader import PluginSet
+from zkd.server.child import Child
 from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.metrics import PeerMetrics
+from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.storage_link import StorageLink
 from zkd.server.peer.validator import Validator
 from zkd.telemetry import logs
-
-if TYPE_CHECKING:
-    from zkd.base.bus.queries import Reply, Reset, Statistics
-    from zkd.plugins.api import Config
-    from zkd.plugins.loader import PluginSet
-    from zkd.server.child import Child
-    from zkd.server.peer.sessions import SessionTable
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 
 class Parts:

@@ -8,23 +8,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus import messages
 from zkd.base.bus.txns import RESULTS
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.role import PeerRole
-from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.server.peer.sessions import Conn, FrontEndLink, SessionTable
+from zkd.server.peer.validator import Validator
+from zkd.telemetry.logs import Log
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.prepare import TRUSTED
-
-if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import SessionTable
-    from zkd.server.peer.validator import Validator
-    from zkd.telemetry.logs import Log
 
 SUBMIT_AT: Final = 32
 """The batch size at which a standalone server submits the batch even if more requests wait."""

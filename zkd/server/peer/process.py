@@ -1,24 +1,20 @@
 """The peer process, which orders transactions, and the main loop of a standalone server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus import messages
 from zkd.base.bus.polling import PollingReceiver
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.base.errors import Reason
 from zkd.base.system.cgroup import has_spare_core
+from zkd.server.child import Child
 from zkd.server.peer.gathering import gather
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
 from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.standalone import SERVING, Standalone
-
-if TYPE_CHECKING:
-    from zkd.server.child import Child
 
 TICK_S: Final = 0.02
 """The interval at which the supervisor's commands are read and periodic work is done."""

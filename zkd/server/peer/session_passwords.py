@@ -5,17 +5,16 @@ one file. Otherwise the ID says how its password is derived: from the key that t
 (`zkd/zab/sessions/keys.py`), or as in Apache ZooKeeper, where anybody can compute it.
 """
 
-from __future__ import annotations
-
 import hmac
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.session_key import SessionKey
 from zkd.base.system import rights, textfiles
 from zkd.base.system.files import replacing
+from zkd.config import Config
 from zkd.storage import session_key as key_file
 from zkd.storage.files import KEY_NAME
 from zkd.telemetry import logs
@@ -26,9 +25,6 @@ from zkd.zab.sessions.tracker import (
     next_session_id,
     password_of,
 )
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 KEY_BYTES_MIN = 16
 STANDALONE_ID: Final = 1

@@ -11,16 +11,14 @@ from __future__ import annotations
 import hmac
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import Answer
 from zkd.base.bus.sockets import Outbox
+from zkd.config import Config
+from zkd.plugins.api import Identity
 from zkd.server.peer.session_passwords import SessionPasswords
 from zkd.zab.sessions.tracker import SessionTracker, clamp_timeout
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.api import Identity
 
 STALL_MS = 100
 """The delay of the peer's event loop above which session expiries are postponed."""

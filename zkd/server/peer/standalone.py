@@ -12,32 +12,28 @@ Sessions expire only in SERVING. A new incarnation gets the transactions that ar
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, are_large, frames_of
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.pieces import Encoded
+from zkd.config import Config
 from zkd.ops.local.replaying import can_replay_again
+from zkd.server.peer.frontends import FrontEndLinks
+from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.primary import Primary
-from zkd.server.peer.sessions import Conn, FrontEndLink
-from zkd.server.peer.storage_link import RETRY_S, HeldTxns
+from zkd.server.peer.sessions import Conn, FrontEndLink, SessionTable
+from zkd.server.peer.storage_link import RETRY_S, HeldTxns, StorageLink
+from zkd.server.peer.validator import Validator
 from zkd.storage import identity
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry.logs import Log
 from zkd.telemetry.status.reasons import DISK_FULL
 from zkd.zab.zxid import epoch_of
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEndLinks
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import SessionTable
-    from zkd.server.peer.storage_link import StorageLink
-    from zkd.server.peer.validator import Validator
-    from zkd.telemetry.logs import Log
 
 OPENING: Final = 0
 SERVING: Final = 1

@@ -4,27 +4,23 @@ A subtree's usage is measured when the tree is loaded, or when a configuration r
 subtree. A thread queries the tree file for this, without the GIL, so writes do not wait.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
+from zkd.config import Config
 from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
+from zkd.tree.base import SubtreeCount
 from zkd.tree.errors import ClientRefusal
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
-    from zkd.tree.base import SubtreeCount
-    from zkd.tree.tenant_usage import TenantRefusal, TenantUsage
-    from zkd.tree.tenants import Tenant
+from zkd.tree.tenant_usage import TenantRefusal, TenantUsage
+from zkd.tree.tenants import Tenant
 
 READER_CACHE_BYTES: Final = 1 << 20
 WAIT_S: Final = 0.02

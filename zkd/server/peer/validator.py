@@ -4,37 +4,32 @@ The changes of recent transactions are kept in memory, and everything else is re
 file. Once storage has written changes to that file, they are freed a few at a time.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from collections.abc import Mapping
 from time import monotonic, time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS, Txn
 from zkd.base.bus.txns import BODY, ERR, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
+from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.plugins.auth import AuthRegistry
 from zkd.server.peer.growth import GrowthLimit
-from zkd.server.peer.sessions import Conn
+from zkd.server.peer.metrics import PeerMetrics
+from zkd.server.peer.sessions import Conn, SessionTable
 from zkd.server.peer.tenants import PeerTenants
 from zkd.storage.treefile.prefetch import Prefetcher
 from zkd.storage.treefile.reader import TreeReader, open_tree
+from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.malformed import MalformedRequests
 from zkd.tree.acl import AclLimits
 from zkd.tree.containers import ContainerManager, ContainerSettings, WallClock
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import SessionTable
-    from zkd.telemetry.logs import Log
 
 HOLD_SHARE: Final = 4
 """Large multis are delayed while the changes not yet in the tree file exceed `cache.bytes` /

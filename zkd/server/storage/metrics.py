@@ -8,13 +8,17 @@ import os
 import time
 from collections import deque
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import EFFECTS, ZXID
 from zkd.base.jute.txn import time_of
+from zkd.config import Config
+from zkd.server.storage.warnings import ExposedFiles
+from zkd.storage.engine import Engine
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.storage.repair import saving
+from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.moments import Marks, known
 from zkd.telemetry.metrics.namespace_writes import NamespaceWrites
@@ -22,12 +26,6 @@ from zkd.telemetry.metrics.registry import Dump, Metrics
 from zkd.telemetry.metrics.shares import Pace, Shares, evenly_picked, path_pick
 from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
 from zkd.tree.effects import CHANGED, KIND, PATH, Effect
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.storage.warnings import ExposedFiles
-    from zkd.storage.engine import Engine
-    from zkd.telemetry.logs import Log
 
 BATCHES_MAX: Final = 64
 """The maximum number of log commits whose timings are buffered before they enter the metrics."""

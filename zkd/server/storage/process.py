@@ -10,15 +10,13 @@ COMMITTED, and orders new epochs, a truncation, or the installation of a snapsho
 answered when it and everything before it is durable.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from time import monotonic, sleep
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
@@ -30,6 +28,7 @@ from zkd.base.system.cgroup import has_spare_core
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import in_progress_bytes, storage_settings
 from zkd.ops.archive.space import archives_of
+from zkd.server.child import Child
 from zkd.server.storage import maintenance
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers
@@ -42,9 +41,6 @@ from zkd.storage.repair.presence import touch_live_files
 from zkd.storage.txnlog.replay import replayer
 from zkd.storage.txnlog.staged import Rows, StagedRows
 from zkd.telemetry import logs
-
-if TYPE_CHECKING:
-    from zkd.server.child import Child
 
 IDLE_S: Final = 0.02
 """The main loop's longest wait for a message."""

@@ -9,14 +9,11 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from zkd.config import exposures
+from zkd.config import Config, exposures
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 CHECK_EVERY_S = 5.0
 COUNTER_MAX = 0x7FFF_FFFF

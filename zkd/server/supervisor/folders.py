@@ -4,8 +4,6 @@ The socket directory can vanish, for example at a logout. The supervisor recreat
 necessary, and each process listens there again. Existing connections are not interrupted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
@@ -15,19 +13,16 @@ import stat
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.bus import places
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import open_descriptor
-from zkd.config import holder, running
+from zkd.config import Config, holder, running
 from zkd.config.runtime import default_runtime_dir, make_runtime_dir, other_places
 from zkd.config.runtime import record as write_record
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 CHECK_EVERY_S: Final = 1.0
 

@@ -1,14 +1,10 @@
 """Logs requests that fail for their form, of which the client learns only an error code."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.units import hexadecimal
-
-if TYPE_CHECKING:
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 REMEMBERED_MAX: Final = 4096
 _NUMBER: Final = re.compile(r"-?\d+")

@@ -5,16 +5,12 @@ each process looks at its own loop. Every stall is counted, and `jvm.pause.monit
 logged. The timeline has the long ones in any case.
 """
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from zkd.config import Config
 from zkd.telemetry import logs
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 
 STALL_S: Final = 0.005
 """A shorter one is none."""

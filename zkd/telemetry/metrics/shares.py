@@ -6,16 +6,13 @@ unseen requests only if it is frequent among the last picks. Otherwise they go t
 frequent subtree, or to no key.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Sequence
 from random import random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from zkd.telemetry.metrics.top_keys import TopKeys
+from zkd.telemetry.metrics.top_keys import TopKeys
 
 SAMPLES_A_TICK: Final = 25
 """The number of samples in one tick after which the gaps between samples grow."""

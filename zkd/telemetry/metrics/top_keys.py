@@ -7,17 +7,13 @@ under load. A key that is never among the busiest of its slot is forgotten.
 Source: `RequestPathMetricsCollector.java`; its keys `pathStats.*` set how much is kept.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from zkd.config import Config
+from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.format import Rows
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
 
 KEYS_MAX: Final = 2000
 KEPT_MAX: Final = 100

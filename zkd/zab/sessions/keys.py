@@ -7,18 +7,14 @@
 A key never changes within an epoch. docs/development/zab.md, "The session key", has the argument.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.base.session_key import SessionKey, is_secret
 from zkd.zab.faults import PeerFault
-
-if TYPE_CHECKING:
-    from zkd.zab.state import PeerState
+from zkd.zab.state import PeerState
 
 _FIELD: Final = "session_key"
 _SCHEME: Final = "auth"

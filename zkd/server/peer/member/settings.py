@@ -6,11 +6,12 @@ import asyncio
 import math
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.session_key import SessionKey
 from zkd.base.system import textfiles
+from zkd.config import Config
 from zkd.config.derived import (
     authenticates_members,
     is_observer,
@@ -18,6 +19,7 @@ from zkd.config.derived import (
     reachable,
     serves_observers,
 )
+from zkd.config.servers import ServerLine
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
@@ -34,10 +36,6 @@ from zkd.zab.leading.synchronize import DiffLimits
 from zkd.zab.progress import DiskMarks
 from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
 from zkd.zab.zxid import epoch_of
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.config.servers import ServerLine
 
 BRIEF_FINALIZE_MS: Final = 20
 """How long an election waits for a better vote when the remaining voters already agree."""

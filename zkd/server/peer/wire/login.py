@@ -21,7 +21,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
@@ -30,12 +30,10 @@ from zkd.base.sasl.digest import SERVERS, DigestClient, DigestServer
 from zkd.base.sasl.logins import SaslLogins
 from zkd.base.sasl.mechanism import Mechanism, SaslFailed, ServerSide
 from zkd.base.system.known_names import Known
+from zkd.config import Config
 from zkd.config.derived import own_line
 from zkd.plugins.api import flag
 from zkd.server.peer.wire.sockets import Exchange, log
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 _HEAD: Final = Struct(">8sii")
 MAGIC: Final = bytes.fromhex("5f2435013501edcc")

@@ -4,19 +4,15 @@ Nothing else follows from that: such a member still votes and gets transactions,
 could cost the quorum. Only the version in a member's own answer counts, and never its silence.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base import releases
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.member_questions import pack_question, read_answer
-
-if TYPE_CHECKING:
-    from zkd.server.peer.member.network.questions import MemberQuestions
-    from zkd.telemetry.logs import Log
+from zkd.server.peer.member.network.questions import MemberQuestions
+from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S: Final = 2.0
 """A member is asked at the second look after it has connected, when its election is over."""
