@@ -113,8 +113,8 @@ def test_a_deferred_login_does_not_reopen_a_session_that_the_console_closes(
 
 
 def test_every_state_leads_to_the_end() -> None:
-    assert all(states.CLOSED in after for after in states.TRANSITIONS.values() if after)
-    assert not states.TRANSITIONS[states.CLOSED]
+    assert all(states.CLOSED in after for after in connection_states.TRANSITIONS.values() if after)
+    assert not connection_states.TRANSITIONS[states.CLOSED]
 
 
 def test_only_the_connection_changes_its_state() -> None:
@@ -147,7 +147,7 @@ def test_the_check_notices_an_illegal_flag(front: InOneProcess, flag: str) -> No
     ],
 )
 def test_each_kind_of_rule_is_checked(state: int, holding: set[str]) -> None:
-    assert len(states.violations(state, holding)) == 1
+    assert len(connection_states.violations(state, holding)) == 1
 
 
 def test_the_check_notices_an_illegal_change(front: InOneProcess) -> None:
@@ -160,6 +160,13 @@ def test_the_check_notices_an_illegal_change(front: InOneProcess) -> None:
 
 
 def test_each_condition_has_a_row() -> None:
-    named = {*states.REQUIRED_IN, *states.IMPLIES, *states.EXCLUDES}
-    assert named | FLAGS <= states.POSSIBLE_IN.keys()
-    assert {*states.IMPLIES.values(), *states.EXCLUDES.values()} <= states.POSSIBLE_IN.keys()
+    named = {
+        *connection_states.REQUIRED_IN,
+        *connection_states.IMPLIES,
+        *connection_states.EXCLUDES,
+    }
+    assert named | FLAGS <= connection_states.POSSIBLE_IN.keys()
+    assert {
+        *connection_states.IMPLIES.values(),
+        *connection_states.EXCLUDES.values(),
+    } <= connection_states.POSSIBLE_IN.keys()
