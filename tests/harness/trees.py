@@ -17,12 +17,15 @@ from typing import NamedTuple
 from tests.harness import wire
 from tests.harness.wire import RAW_STAT, Client
 from zkd.base.jute.messages import join_multi
+from zkd.base.jute.txn import DIGEST_VERSION
 from zkd.storage.treefile.reader import open_tree
 
 CONFIG = "/zookeeper/config"
 READER = (b"digest", b"reader:secret")
 """Added by who reads a tree, so that nodes of `furnish` with this identity's ACL can be read."""
 READER_ID = "reader:TwMYkJISsEPORbrSYGWeRLjeNEk="
+TXN_DIGEST = struct.Struct(">iQ")
+"""The end of a transaction: the version of the digest, and the digest."""
 _BATCH = 64
 
 
@@ -181,6 +184,12 @@ def zxid_on_disk(data: Path) -> int:
         return reader.zxid
     finally:
         reader.close()
+
+
+def encode_txn(header, record, digest=None):
+    """Encode a transaction. `digest` is the tree's digest, unsigned; None leaves it out."""
+    tail = b"" if digest is None else TXN_DIGEST.pack(DIGEST_VERSION, digest)
+    return header.encode() + (b"" if record is None else record.encode()) + tail
 
 
 def encode_multi(ops):

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.trees import encode_multi
+from tests.harness.trees import encode_multi, encode_txn
 from zkd.base.jute import codec, election, quorum, records, txn
 from zkd.base.jute.messages import decode_multi
 from zkd.storage.txnlog.mark import read_mark
@@ -73,7 +73,7 @@ def _notification(data: bytes) -> bytes:
 
 def _txn(data: bytes) -> bytes:
     found = txn.decode(data)
-    return txn.encode(found.header, found.record, found.digest)
+    return encode_txn(found.header, found.record, found.digest)
 
 
 def _multi(data: bytes) -> bytes:

@@ -171,9 +171,4 @@ def _pairs(text: str) -> list[tuple[str, str]]:
     return pairs
 
 
-def disarm() -> None:
-    """Forget all armed points."""
-    _armed.clear()
-
-
 arm()

@@ -95,9 +95,6 @@ def encode(entries: Iterable[AclEntry]) -> bytes:
 WORLD_ALL: Final = encode([(Perm.ALL, "world", "anyone")])
 """The encoded open ACL (world:anyone with all permissions), which is stored as None."""
 
-READ_ONLY: Final = encode([(Perm.READ, "world", "anyone")])
-"""The ACL of /zookeeper/config."""
-
 _SHORT_BYTES: Final = 256
 """The size in bytes above which an ACL is indexed, instead of scanned at each check."""
 _INDEXED_BYTES: Final = 8 << 20

@@ -16,6 +16,7 @@ import apsw
 
 from tests.faults.fuzz import samples
 from tests.faults.fuzz.samples import CALLERS, SETTINGS, TIME_MS, TREE_ZXID, scratch
+from tests.harness.trees import encode_txn
 from zkd.base.errors import OperatorError
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -109,7 +110,7 @@ def segments() -> Iterator[bytes]:
     yield whole
     yield _packed(whole)
     header = txn.TxnHeader(samples.SESSION, 1, 3, TIME_MS, Op.SET_DATA)
-    omitted = txn.encode(header, rec.SetDataTxn("/a", placeholder(9), 1))
+    omitted = encode_txn(header, rec.SetDataTxn("/a", placeholder(9), 1))
     filtered = Segment.of(0, [*samples.transactions()[:2], omitted], CALLERS)
     filtered.is_filtered = True
     head, *rest = filtered.encode()

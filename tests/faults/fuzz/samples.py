@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 from functools import cache
 from pathlib import Path
 
+from tests.harness.trees import encode_txn
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -58,7 +59,7 @@ def transactions() -> list[bytes]:
         (Op.CLOSE_SESSION, rec.CloseSessionTxn(("/a/e",))),
     ]
     return [
-        txn.encode(txn.TxnHeader(SESSION, zxid, zxid, TIME_MS + zxid, kind), record)
+        encode_txn(txn.TxnHeader(SESSION, zxid, zxid, TIME_MS + zxid, kind), record)
         for zxid, (kind, record) in enumerate(records, 1)
     ]
 

@@ -11,6 +11,7 @@ import pytest
 from tests.faults.fuzz import samples
 from tests.faults.fuzz.imports import LOG, SNAPSHOT
 from tests.harness.errors import raises
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -34,7 +35,7 @@ def test_a_transaction_that_no_start_can_apply_is_refused_before_any_file_is_val
         ApacheFormat().write(tree, source / SNAPSHOT)
     header = txn.TxnHeader(samples.SESSION, 1, samples.TREE_ZXID + 1, samples.TIME_MS, Op.DELETE)
     with (source / LOG).open("wb") as log:
-        write_txn_log(log, [txn.encode(header, rec.DeleteTxn("no slash"))])
+        write_txn_log(log, [encode_txn(header, rec.DeleteTxn("no slash"))])
     data, settings = tmp_path / "data", StorageSettings(tree=samples.SETTINGS)
     with raises("log_corrupt", "0x9", "path"):
         restore.restore(

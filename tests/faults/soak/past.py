@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+from tests.harness.trees import encode_txn
 from zkd import config as configuration
 from zkd.base.jute import records, txn
 from zkd.base.jute.protocol import Op
@@ -98,7 +99,7 @@ class _Member:
             op, record = Op.CREATE, records.CreateTxn(path, data, acl, False, number + 1)
         else:
             op, record = Op.SET_DATA, records.SetDataTxn(path, data, number // ZNODES)
-        return self._zxid, txn.encode(txn.TxnHeader(1, number, self._zxid, time_ms, op), record)
+        return self._zxid, encode_txn(txn.TxnHeader(1, number, self._zxid, time_ms, op), record)
 
     def _keep_up(self, timeline: ServerTimeline) -> None:
         """Do the upkeep of the admin process."""

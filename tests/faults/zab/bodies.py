@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass, replace
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -61,4 +62,4 @@ def reconfiguration(zxid: int, members: Membership) -> bytes:
     """The transaction that makes `members` the configuration, as a log has it."""
     text = replace(members, version=zxid).text().encode()
     header = txn.TxnHeader(0, 0, zxid, 0, Op.RECONFIG)
-    return txn.encode(header, rec.SetDataTxn("/zookeeper/config", text, -1))
+    return encode_txn(header, rec.SetDataTxn("/zookeeper/config", text, -1))

@@ -12,7 +12,8 @@ import uvloop
 
 from tests.harness import apache, words
 from tests.harness.scripted_member import Script, members
-from zkd.base.jute import election, quorum, txn
+from tests.harness.trees import encode_txn
+from zkd.base.jute import election, quorum
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, encode
@@ -28,7 +29,7 @@ FIRST = EPOCH << 32 | 1
 
 def proposal() -> bytes:
     record = rec.CreateTxn("/n", b"x", (rec.ACL(31, rec.Id("world", "anyone")),), False, 1)
-    return encode(Kind.PROPOSAL, FIRST, txn.encode(TxnHeader(0, 0, FIRST, 1, Op.CREATE), record))
+    return encode(Kind.PROPOSAL, FIRST, encode_txn(TxnHeader(0, 0, FIRST, 1, Op.CREATE), record))
 
 
 async def introduced(script: Script) -> Link:

@@ -20,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 @pytest.fixture(autouse=True)
 def disarmed() -> Iterator[None]:
     yield
-    failpoints.disarm()
+    failpoints.arm("")
 
 
 def test_an_unarmed_point_is_passed() -> None:

@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness.errors import assert_error, assert_facts, assert_fails
 from tests.harness.releases import unpack_data
+from tests.harness.trees import encode_txn
 from zkd import cli
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -57,7 +58,7 @@ def contents(folder: Path) -> dict[str, tuple[bytes, int]]:
 def create(zxid: int, path: str, data: bytes | None = b"data", session: int = SESSION) -> bytes:
     """A transaction in bytes; each is a second later than the one before."""
     header = txn.TxnHeader(session, zxid & 0xFFFF, zxid, TIME_MS + 1000 * zxid, Op.CREATE)
-    return txn.encode(header, rec.CreateTxn(path, data, (), False, 1))
+    return encode_txn(header, rec.CreateTxn(path, data, (), False, 1))
 
 
 def write(folder: Path, count: int = 600, size: int = 4) -> Path:
@@ -320,7 +321,7 @@ def test_stats(
     log = LogWriter(tmp_path / "transactions.db", cache_bytes=1 << 20)
     rows = [(n, create(n, f"/{n % 20 if n % 2 else 'often'}", b"", n % 3)) for n in range(1, 101)]
     refused = txn.TxnHeader(5, 1, 101, TIME_MS + 101_000, Op.ERROR)
-    log.append([*rows, (101, txn.encode(refused, rec.ErrorTxn(-101)))])
+    log.append([*rows, (101, encode_txn(refused, rec.ErrorTxn(-101)))])
     log.close()
     status, out, _ = run(capsys, "log", "stats", tmp_path, "--json")
     assert status == 0
@@ -345,6 +346,7 @@ def test_stats(
 # -- zkd snapshot dump, zkd snapshot compare -------------------------------------------------------
 
 FULL = VECTORS / "standalone-snapshot.13"
+READ_ONLY = acl.encode([(1, "world", "anyone")])
 EVIL = "/\x1b[2J\n\u202e"
 
 Node = tuple[str, bytes | None, int, bytes | None]
@@ -405,7 +407,7 @@ def test_types_and_texts(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> 
         tmp_path,
         (EVIL, b"\x1b[31m", 0, acl.encode([(1, "digest", "\x1b[1mme")])),
         ("/c", None, CONTAINER_OWNER, None),
-        ("/t", b"\xff", ttl_owner(5000), acl.READ_ONLY),
+        ("/t", b"\xff", ttl_owner(5000), READ_ONLY),
     )
     status, out, _ = run(capsys, "snapshot", "dump", path, "--with-data")
     assert status == 0
@@ -423,7 +425,7 @@ def test_types_and_texts(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> 
 def test_what_differs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     same: Node = ("/same", b"1", 0, None)
     a = tree(tmp_path / "a", same, (EVIL, b"", 0, None), ("/x", b"1", 0, None))
-    b = tree(tmp_path / "b", same, ("/x", b"22", 0, acl.READ_ONLY), ("/x/y", b"", 0, None), zxid=10)
+    b = tree(tmp_path / "b", same, ("/x", b"22", 0, READ_ONLY), ("/x/y", b"", 0, None), zxid=10)
     status, out, _ = run(capsys, "snapshot", "compare", a, b)
     assert status == 1
     assert out.splitlines() == [

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import zkd_commit_counter as counter
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute.protocol import Op
-from zkd.base.jute.txn import TxnHeader, encode
+from zkd.base.jute.txn import TxnHeader
 from zkd.plugins.api import Change, Commit
 from zkd.server.admin.commits import decode
 
@@ -13,7 +14,7 @@ ACL = (rec.ACL(31, rec.Id("world", "anyone")),)
 
 
 def commit(kind: int, record: rec.Record | None, zxid: int = 5) -> Commit:
-    body = encode(TxnHeader(0x77, 3, zxid, 1_700_000_000_000, kind), record, digest=9)
+    body = encode_txn(TxnHeader(0x77, 3, zxid, 1_700_000_000_000, kind), record, digest=9)
     return decode(zxid, body)
 
 

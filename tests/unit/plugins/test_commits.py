@@ -6,6 +6,7 @@ from itertools import product
 
 import pytest
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed
@@ -21,7 +22,7 @@ def bodies() -> list[bytes]:
         records += [(Op.SET_DATA, rec.SetDataTxn(path, data, 7)), (Op.DELETE, rec.DeleteTxn(path))]
         for kind, acl, own in product((Op.CREATE, Op.CREATE2), (rec.WORLD_ALL, NAMED), (0, 1)):
             records.append((kind, rec.CreateTxn(path, data, acl, bool(own), 3)))
-    return [txn.encode(txn.TxnHeader(-5, 2, 9, 1000, kind), record) for kind, record in records]
+    return [encode_txn(txn.TxnHeader(-5, 2, 9, 1000, kind), record) for kind, record in records]
 
 
 def test_both_ways_give_the_same_commit() -> None:

@@ -52,7 +52,7 @@ def armed(points):
     try:
         yield
     finally:
-        failpoints.disarm()
+        failpoints.arm("")
 
 
 @contextlib.contextmanager

@@ -61,7 +61,7 @@ def _folder(tmp_path: Path) -> Iterator[Path]:
                 (folder / (old + suffix)).write_bytes(source.read_bytes())
     engine.close()
     yield folder
-    failpoints.disarm()
+    failpoints.arm("")
 
 
 def end_of(folder: Path) -> int:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -19,7 +20,7 @@ LATER = 2 << 32
 
 def create(zxid: int, path: str) -> bytes:
     header = txn.TxnHeader(0x100, 0, zxid, 0, Op.CREATE)
-    return txn.encode(header, rec.CreateTxn(path, b"data", (), False, 1))
+    return encode_txn(header, rec.CreateTxn(path, b"data", (), False, 1))
 
 
 @pytest.fixture

@@ -167,7 +167,7 @@ def test_without_room_it_goes_on_in_the_old_format(
             else:
                 failpoints.arm("migration.written=enospc")
             engine = open_engine(tmp_path)
-            failpoints.disarm()
+            failpoints.arm("")
         assert engine.migration is not None
         refusal = engine.migration.refusal
         assert refusal is not None

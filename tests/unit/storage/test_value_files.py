@@ -79,7 +79,7 @@ def scene(tmp_path, monkeypatch):
     monkeypatch.setattr(values, "FILE_BYTES", 6000)
     scene = Scene(tmp_path)
     yield scene
-    failpoints.disarm()
+    failpoints.arm("")
     scene.kill()
 
 

@@ -18,7 +18,7 @@ from tree_support import (
 )
 
 from tests.harness import wire
-from tests.harness.trees import encode_multi
+from tests.harness.trees import encode_multi, encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import buffer, int_, long, string
@@ -266,7 +266,7 @@ def test_a_failed_multi_in_a_diff_of_apache_has_the_results_of_the_proposal() ->
     _, body, _, results = Server().ask(Op.MULTI, encode_multi(ops))
     proposed = txn.decode(body)
     parts = tuple(rec.Txn(Op.ERROR, part.data) for part in proposed.record.txns)
-    applied = replay(Server().state, txn.encode(proposed.header, rec.MultiTxn(parts)))
+    applied = replay(Server().state, encode_txn(proposed.header, rec.MultiTxn(parts)))
     assert applied.results == results == [0, Err.BAD_VERSION, Err.RUNTIME_INCONSISTENCY]
     assert applied.effects == []
 

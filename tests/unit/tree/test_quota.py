@@ -11,7 +11,7 @@ import random
 import pytest
 from tree_support import ALICE, ANYONE, OPEN, MemoryBase, Server, entry, stat_of
 
-from tests.harness.trees import encode_multi
+from tests.harness.trees import encode_multi, encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Err, Op, Perm
@@ -39,7 +39,7 @@ def store(server: Server, path: str, data: bytes | None) -> None:
     """Apply a setData that another server has prepared, without today's checks."""
     server.zxid += 1
     header = txn.TxnHeader(1, 1, server.zxid, 1000, Op.SET_DATA)
-    server.state.apply(txn.encode(header, rec.SetDataTxn(path, data, 1)))
+    server.state.apply(encode_txn(header, rec.SetDataTxn(path, data, 1)))
 
 
 def usage(server: Server) -> bytes:

@@ -19,7 +19,7 @@ from tree_support import (
     stat_of,
 )
 
-from tests.harness.trees import encode_multi
+from tests.harness.trees import TXN_DIGEST, encode_multi, encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed, int_, long, string
@@ -304,7 +304,7 @@ def test_an_old_create_without_parentcversion_counts_by_itself() -> None:
     state = Server().state
     old = rec.CreateTxnV0("/a", b"x", OPEN, False)
     for number, path in enumerate(("/a", "/b")):
-        body = txn.encode(header(Op.CREATE, number + 1), rec.CreateTxnV0(path, *_rest(old)))
+        body = encode_txn(header(Op.CREATE, number + 1), rec.CreateTxnV0(path, *_rest(old)))
         state.apply(body)
         assert txn.decode(body).record == rec.CreateTxn(path, b"x", OPEN, False, -1)
     root = state.get("/")
@@ -319,14 +319,14 @@ def _rest(old: rec.CreateTxnV0) -> tuple[bytes | None, tuple[rec.ACL, ...] | Non
 def test_the_parents_counter_and_pzxid_move_together_and_only_forward() -> None:
     nodes = dict(EMPTY) | {"/p": (b"", raw_stat(cversion=7, pzxid=50, czxid=1), None)}
     state = TreeState(MemoryBase(nodes, 40), cache_bytes=1 << 20, settings=TreeSettings())
-    state.apply(txn.encode(header(Op.CREATE, 41), rec.CreateTxn("/p/a", b"", OPEN, False, 6)))
+    state.apply(encode_txn(header(Op.CREATE, 41), rec.CreateTxn("/p/a", b"", OPEN, False, 6)))
     node = state.get("/p")
     assert node is not None
     assert stat_of(node.stat) == {
         **stat_of(raw_stat(cversion=7, pzxid=50, czxid=1)),
         "children": 1,
     }
-    state.apply(txn.encode(header(Op.CREATE, 42), rec.CreateTxn("/p/b", b"", OPEN, False, 8)))
+    state.apply(encode_txn(header(Op.CREATE, 42), rec.CreateTxn("/p/b", b"", OPEN, False, 8)))
     assert stat_of(node.stat)["cversion"] == 8
     assert stat_of(node.stat)["pzxid"] == 42
 
@@ -338,11 +338,11 @@ def test_a_create_replaces_what_the_snapshot_already_holds_and_keeps_its_childre
     }
     state = TreeState(MemoryBase(nodes), cache_bytes=1 << 20, settings=TreeSettings())
     effects = state.apply(
-        txn.encode(header(Op.CREATE2, 5), rec.CreateTxn("/a", b"then", OPEN, False, 1))
+        encode_txn(header(Op.CREATE2, 5), rec.CreateTxn("/a", b"then", OPEN, False, 1))
     )
     changes = [effect[:2] for effect in effects if effect[0] != fx.STAT]
     assert changes == [(fx.DELETED, "/a"), (fx.CREATED, "/a")]
-    effects = state.apply(txn.encode(header(Op.DELETE, 6), rec.DeleteTxn("/a")))
+    effects = state.apply(encode_txn(header(Op.DELETE, 6), rec.DeleteTxn("/a")))
     assert [effect[:2] for effect in effects] == [(fx.STAT, "/")]
     node = state.get("/a")
     assert node is not None
@@ -358,24 +358,24 @@ def test_a_create_replaces_what_the_snapshot_already_holds_and_keeps_its_childre
 
 def test_a_delete_of_what_is_gone_moves_the_parents_pzxid() -> None:
     state = Server().state
-    effects = state.apply(txn.encode(header(Op.DELETE, 5), rec.DeleteTxn("/gone")))
+    effects = state.apply(encode_txn(header(Op.DELETE, 5), rec.DeleteTxn("/gone")))
     assert [effect[:2] for effect in effects] == [(fx.STAT, "/")]
     assert stat_of(effects[0][2])["pzxid"] == 5
-    assert state.apply(txn.encode(header(Op.DELETE, 5), rec.DeleteTxn("/gone"))) == []
-    assert state.apply(txn.encode(header(Op.DELETE, 6), rec.DeleteTxn("/no/where"))) == []
+    assert state.apply(encode_txn(header(Op.DELETE, 5), rec.DeleteTxn("/gone"))) == []
+    assert state.apply(encode_txn(header(Op.DELETE, 6), rec.DeleteTxn("/no/where"))) == []
 
 
 def test_closesession_deletes_its_list_and_what_else_the_session_owns() -> None:
     server = Server()
     for path in ("/a", "/b", "/c"):
         server.create(path, flags=1)
-    body = txn.encode(header(Op.CLOSE_SESSION, 9), rec.CloseSessionTxn(("/c", "/gone")))
+    body = encode_txn(header(Op.CLOSE_SESSION, 9), rec.CloseSessionTxn(("/c", "/gone")))
     effects = server.state.apply(body)
     assert [effect[1] for effect in effects if effect[0] == fx.DELETED] == ["/c", "/a", "/b"]
     assert effects[-1] == (fx.CLOSED, SESSION, server.state.digest)
 
 
-@pytest.mark.parametrize("tail", [b"", txn.DIGEST.pack(2, 0x51C6D660)])
+@pytest.mark.parametrize("tail", [b"", TXN_DIGEST.pack(2, 0x51C6D660)])
 def test_closesession_without_record_is_read_with_and_without_digest(tail: bytes) -> None:
     server = Server()
     applied = server.state.process(header(Op.CLOSE_SESSION, 9).encode() + tail)
@@ -386,7 +386,7 @@ def test_closesession_without_record_is_read_with_and_without_digest(tail: bytes
 
 def test_a_digest_that_differs_is_counted() -> None:
     state = Server().state
-    state.apply(txn.encode(header(Op.CREATE_SESSION, 1), rec.CreateSessionTxn(5), 0x1234))
+    state.apply(encode_txn(header(Op.CREATE_SESSION, 1), rec.CreateSessionTxn(5), 0x1234))
     assert state.digest_mismatches == 1
     other_version = header(Op.CREATE_SESSION, 2).encode() + int_(5) + int_(1) + long(7)
     state.apply(other_version)
@@ -396,7 +396,7 @@ def test_a_digest_that_differs_is_counted() -> None:
 def test_reconfig_changes_the_config_node_outside_the_digest() -> None:
     state = Server().state
     digest = state.digest
-    body = txn.encode(header(Op.RECONFIG, 4), rec.SetDataTxn("/zookeeper/config", b"new", -1))
+    body = encode_txn(header(Op.RECONFIG, 4), rec.SetDataTxn("/zookeeper/config", b"new", -1))
     effects = state.apply(body)
     assert effects[0][:2] == (fx.CHANGED, "/zookeeper/config")
     assert stat_of(effects[0][2])["version"] == -1

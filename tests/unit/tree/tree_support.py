@@ -16,15 +16,17 @@ from tests.harness.wire import RAW_STAT
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.codec import buffer, int_, string
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.protocol import Op, Perm
 from zkd.tree import effects as fx
-from zkd.tree.acl import READ_ONLY, Identity
+from zkd.tree.acl import Identity, encode
 from zkd.tree.effects import Effect
 from zkd.tree.prepare import Prepared, Preparer
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
 VECTORS = Path(__file__).parents[2] / "vectors"
+READ_ONLY = encode([(Perm.READ, "world", "anyone")])
+"""The ACL of /zookeeper/config."""
 
 Node = tuple[bytes | None, bytes, bytes | None]
 

@@ -23,6 +23,7 @@ from role_support import (
 )
 
 from tests.faults.zab.hand import ack_epoch, leader_info, new_leader
+from tests.harness.trees import encode_txn
 from zkd.base.jute import quorum, txn
 from zkd.base.jute.neighbors import RELAYED_VERSION, delay, feeds, moved
 from zkd.base.jute.protocol import Op
@@ -222,7 +223,7 @@ def test_a_session_belongs_to_its_creator_until_it_is_closed():
         (NEW + 1, Op.SET_DATA, {4}),
         (NEW + 2, Op.CLOSE_SESSION, {HERE, 4, 5}),
     ):
-        master.role.proposed([(zxid, txn.encode(txn.TxnHeader(SESSION, 8, zxid, 0, op), None))])
+        master.role.proposed([(zxid, encode_txn(txn.TxnHeader(SESSION, 8, zxid, 0, op), None))])
         master.deliver(zxid)
         assert writers(master) == wanted
 

@@ -27,6 +27,7 @@ from role_support import (
 )
 
 from tests.faults.zab.rows import Rows
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records, txn
 from zkd.base.jute.protocol import Op
 from zkd.config.servers import OBSERVER, PARTICIPANT
@@ -184,7 +185,7 @@ def test_only_valid_reconfigs_are_read():
         reconfig(NEXT)[1][:40],
         reconfig(configuration(NEXT.version, ()))[1],
         reconfig(replace(NEXT, groups={1: (1,)}))[1],
-        txn.encode(header, records.SetDataTxn("/zookeeper/config", None, -1)),
+        encode_txn(header, records.SetDataTxn("/zookeeper/config", None, -1)),
     ):
         with pytest.raises(PeerFault, match=f"{NEXT.version:x}"):
             reconfiguration.last_configuration([(NEXT.version, body)])

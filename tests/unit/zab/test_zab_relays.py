@@ -9,6 +9,7 @@ import pytest
 from tests.faults.zab.group import SETTINGS, TICK, Group, membership
 from tests.faults.zab.hand import Hand, bare, leader_info, new_leader, of
 from tests.faults.zab.rows import rows, z
+from tests.harness.trees import encode_txn
 from zkd.base.jute import neighbors as wire
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -348,7 +349,7 @@ def test_a_relay_forwards_writes_only_from_the_member_that_has_the_session() -> 
     assert hand.feed(i.Forward([(data, None)])) == [o.Moved(SESSION, 8)]
     assert to(hand.packets(SECOND, write), MAIN) == [write]
     header = txn.TxnHeader(SESSION, 9, z("1:3"), 0, Op.CLOSE_SESSION)
-    hand.packets(MAIN, (Kind.INFORM, z("1:3"), txn.encode(header, rec.CloseSessionTxn([])), None))
+    hand.packets(MAIN, (Kind.INFORM, z("1:3"), encode_txn(header, rec.CloseSessionTxn([])), None))
     hand.disk()
     assert hand.peer.role.master.owners.known == {}
 

@@ -23,7 +23,6 @@ HEADER: Final = Struct(">qiqqi")
 """The layout of a TxnHeader: clientId (session), cxid, zxid, time in ms, type."""
 
 HEADER_BYTES: Final = 32
-DIGEST: Final = Struct(">iQ")
 DIGEST_BYTES: Final = 12
 DIGEST_VERSION: Final = 2
 
@@ -74,12 +73,6 @@ class DecodedTxn:
     header: TxnHeader
     record: rec.Record | None
     digest: int | None
-
-
-def encode(header: TxnHeader, record: rec.Record | None, digest: int | None = None) -> bytes:
-    """Encode a transaction. `digest` is the tree's digest, unsigned; None leaves it out."""
-    tail = b"" if digest is None else DIGEST.pack(DIGEST_VERSION, digest)
-    return header.encode() + (b"" if record is None else record.encode()) + tail
 
 
 def decode(body: bytes, limit: int = NO_LIMIT) -> DecodedTxn:

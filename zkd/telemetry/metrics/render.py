@@ -50,11 +50,9 @@ PLACES: Final = frozenset({"directory", "file", "path"})
 _ONE_OF: Final[dict[str, Callable[[Iterable[Any]], Any]]] = {"sum": sum, "min": min, "max": max}
 
 
-def mntr_lines(merged: Dump, head: Sequence[tuple[str, str]] = ()) -> str:
-    """The whole answer to `mntr`. `head`: version, server_state, peer_state, ... without `zk_`."""
-    lines = [f"zk_{name}\t{value}\n" for name, value in head]
-    lines += [f"zk_{name}\t{java_number(value)}\n" for name, value in flatten(merged)]
-    return "".join(lines)
+def mntr_lines(merged: Dump) -> str:
+    """The metrics as `mntr` prints them, without its first lines (version, server_state, ...)."""
+    return "".join(f"zk_{name}\t{java_number(value)}\n" for name, value in flatten(merged))
 
 
 def monitor(merged: Dump) -> dict[str, Number]:

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.harness.trees import encode_multi
+from tests.harness.trees import encode_multi, encode_txn
 from zkd.base.jute import messages, records, txn
 from zkd.base.jute.codec import Malformed, Reader, int_
 from zkd.base.jute.protocol import Op
@@ -187,7 +187,7 @@ def test_a_record_has_all_its_fields_and_no_other(
 @given(st.sampled_from(sorted(txn.RECORDS)), st.data())
 def test_damaged_transactions_are_malformed_or_something_else(kind: int, data: Any) -> None:
     record = data.draw(instances_of(txn.RECORDS[kind]))
-    body = bytearray(txn.encode(txn.TxnHeader(1, 2, 3, 4, kind), record, 77))
+    body = bytearray(encode_txn(txn.TxnHeader(1, 2, 3, 4, kind), record, 77))
     for _ in range(data.draw(st.integers(0, 3))):
         body[data.draw(st.integers(28, len(body) - 1))] = data.draw(st.integers(0, 255))
     try:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.trees import TXN_DIGEST, encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.changes import changes, refusal
@@ -67,7 +68,7 @@ def test_recorded_transactions(vector: dict[str, Any]) -> None:
     assert as_vector(decoded.record) == expected["txn"]
     digest = expected.get("digest")
     assert decoded.digest == (None if digest is None else int(digest["treeDigest"], 16))
-    assert txn.encode(decoded.header, decoded.record, decoded.digest) == entry
+    assert encode_txn(decoded.header, decoded.record, decoded.digest) == entry
 
 
 HEADER = txn.TxnHeader(5, 1, 2, 3, Op.CLOSE_SESSION)
@@ -77,11 +78,11 @@ HEADER = txn.TxnHeader(5, 1, 2, 3, Op.CLOSE_SESSION)
     ("tail", "record", "digest"),
     [
         (b"", None, None),
-        (txn.DIGEST.pack(2, 1 << 63), None, 1 << 63),
+        (TXN_DIGEST.pack(2, 1 << 63), None, 1 << 63),
         (int_(0), rec.CloseSessionTxn(()), None),
-        (int_(0) + txn.DIGEST.pack(2, 9), rec.CloseSessionTxn(()), 9),
+        (int_(0) + TXN_DIGEST.pack(2, 9), rec.CloseSessionTxn(()), 9),
         (int_(1) + int_(4) + b"/abc", rec.CloseSessionTxn(("/abc",)), None),
-        (int_(1) + int_(4) + b"/abc" + txn.DIGEST.pack(2, 9), rec.CloseSessionTxn(("/abc",)), 9),
+        (int_(1) + int_(4) + b"/abc" + TXN_DIGEST.pack(2, 9), rec.CloseSessionTxn(("/abc",)), 9),
     ],
 )
 def test_forms_of_closesession(tail: bytes, record: rec.Record | None, digest: int | None) -> None:
@@ -90,7 +91,7 @@ def test_forms_of_closesession(tail: bytes, record: rec.Record | None, digest: i
 
 def test_an_old_create_gets_the_counter_of_minus_one() -> None:
     header = txn.TxnHeader(5, 1, 2, 3, Op.CREATE)
-    body = txn.encode(header, rec.CreateTxnV0("/a", None, rec.WORLD_ALL, True))
+    body = encode_txn(header, rec.CreateTxnV0("/a", None, rec.WORLD_ALL, True))
     assert txn.decode(body).record == rec.CreateTxn("/a", None, rec.WORLD_ALL, True, -1)
 
 
@@ -102,12 +103,12 @@ def test_types_that_no_log_has(kind: int) -> None:
 
 
 def test_a_digest_of_another_version_is_none() -> None:
-    body = txn.encode(txn.TxnHeader(5, 1, 2, 3, Op.DELETE), rec.DeleteTxn("/a"))
-    assert txn.decode(body + txn.DIGEST.pack(1, 5)).digest is None
+    body = encode_txn(txn.TxnHeader(5, 1, 2, 3, Op.DELETE), rec.DeleteTxn("/a"))
+    assert txn.decode(body + TXN_DIGEST.pack(1, 5)).digest is None
 
 
 def read(kind, record, session=-5, cxid=1):
-    return changes(txn.decode(txn.encode(txn.TxnHeader(session, cxid, 9, 1000, kind), record)))
+    return changes(txn.decode(encode_txn(txn.TxnHeader(session, cxid, 9, 1000, kind), record)))
 
 
 def multi(*parts):

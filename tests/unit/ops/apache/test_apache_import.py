@@ -17,6 +17,7 @@ import pytest
 
 from tests.harness.disks import fill, mounted
 from tests.harness.errors import assert_error, assert_facts
+from tests.harness.trees import encode_txn
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401
 from zkd.base import failpoints
 from zkd.base.jute import records as rec
@@ -184,7 +185,7 @@ def test_a_log_of_another_tree_is_noticed_by_its_digest(zkd: RunZkd) -> None:
 
 
 def body(zxid: int, kind: int, record: rec.Record) -> bytes:
-    return txn.encode(txn.TxnHeader(1, 1, zxid, 1000, kind), record)
+    return encode_txn(txn.TxnHeader(1, 1, zxid, 1000, kind), record)
 
 
 def create(zxid: int, path: str, cversion: int) -> bytes:
@@ -336,7 +337,7 @@ def test_an_export_that_fails_leaves_nothing(zkd: RunZkd) -> None:
     try:
         assert_error(refused(zkd, "export", "new", "--snapshot", OLD / "snapshot.13"), "disk_full")
     finally:
-        failpoints.disarm()
+        failpoints.arm("")
     assert not Path("new").exists()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -18,7 +19,7 @@ NAME = "0000000a"
 def body(zxid: int, path: str = "/a", session: int = 1, time_ms: int | None = None) -> bytes:
     time_ms = 1000 * (zxid & 0xFFFF) if time_ms is None else time_ms
     header = txn.TxnHeader(session, 1, zxid, time_ms, Op.SET_DATA)
-    return txn.encode(header, rec.SetDataTxn(path, b"x", 1))
+    return encode_txn(header, rec.SetDataTxn(path, b"x", 1))
 
 
 def segment(after: int, last: int) -> Segment:

@@ -15,6 +15,7 @@ from typing import Any
 import apsw
 import pytest
 
+from tests.harness.trees import encode_txn
 from zkd import config as configuration
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute import records as rec
@@ -76,7 +77,7 @@ class Version:
     def body(self) -> bytes:
         header = txn.TxnHeader(1, 1, self.zxid, self.time_ms, Op.CREATE)
         acl = [rec.ACL(31, rec.Id("world", "anyone"))]
-        return txn.encode(header, rec.CreateTxn(f"/{self.name}", b"", acl, False, len(self.all())))
+        return encode_txn(header, rec.CreateTxn(f"/{self.name}", b"", acl, False, len(self.all())))
 
     def __repr__(self) -> str:
         return f"{self.name}@0x{self.zxid:x}"

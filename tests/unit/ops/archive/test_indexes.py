@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness.data_files import flip
 from tests.harness.errors import raises
+from tests.harness.trees import TXN_DIGEST, encode_txn
 from tests.unit.ops.archive.archives import NAME
 from tests.unit.ops.archive.machines import EMPTY, Machine, history_of, named
 from zkd.base.jute import records as rec
@@ -69,7 +70,7 @@ def bodies() -> list[bytes]:
 
 def encoded(steps) -> list[bytes]:
     return [
-        txn.encode(txn.TxnHeader(session, 1, zxid, 1000 * zxid, op), record)
+        encode_txn(txn.TxnHeader(session, 1, zxid, 1000 * zxid, op), record)
         for zxid, (session, (op, record)) in enumerate(steps, 1)
     ]
 
@@ -177,7 +178,7 @@ def test_a_snapshot_beside_the_history_needs_the_digest_of_its_transaction(
     logged = bodies()[:BASE]
     with closing(apsw.Connection(str(copy))) as db, machine._log() as log:
         put_tree_meta(db, {"digest": 7})
-        logged[-1] += txn.DIGEST.pack(txn.DIGEST_VERSION, 7 if is_own else 1)
+        logged[-1] += TXN_DIGEST.pack(txn.DIGEST_VERSION, 7 if is_own else 1)
         log.append(list(enumerate(logged, 1)))
     with (
         closing(ServerTimeline(machine.data, machine.data)) as present,

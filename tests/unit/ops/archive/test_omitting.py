@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.changes import changes
@@ -21,7 +22,7 @@ OMISSION = Omission(["/s"])
 
 
 def body(zxid, kind, record, digest=7):
-    return txn.encode(txn.TxnHeader(1, 1, zxid, 1000 + zxid, kind), record, digest)
+    return encode_txn(txn.TxnHeader(1, 1, zxid, 1000 + zxid, kind), record, digest)
 
 
 def set_data(zxid, path, data):

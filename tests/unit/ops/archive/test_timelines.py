@@ -10,6 +10,7 @@ import pytest
 from archives import NAME, archive, body, segment
 
 from tests.harness.errors import raises
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
@@ -104,9 +105,9 @@ def test_two_members_give_each_change_once_with_all_callers(tmp_path: Path) -> N
 def test_the_end_of_a_session_deletes_ephemerals_that_it_does_not_name() -> None:
     create = rec.CreateTxn("/a/lock", b"", (), True, 1)
     bodies = [
-        txn.encode(txn.TxnHeader(7, 1, 1, 0, Op.CREATE), create),
-        txn.encode(txn.TxnHeader(8, 0, 2, 0, Op.CLOSE_SESSION), None),
-        txn.encode(txn.TxnHeader(7, 0, 3, 0, Op.CLOSE_SESSION), None),
+        encode_txn(txn.TxnHeader(7, 1, 1, 0, Op.CREATE), create),
+        encode_txn(txn.TxnHeader(8, 0, 2, 0, Op.CLOSE_SESSION), None),
+        encode_txn(txn.TxnHeader(7, 0, 3, 0, Op.CLOSE_SESSION), None),
     ]
     found = ChangeFinder("/a", recursive=True).changes(Segment.of(0, bodies))
     assert [(one.zxid, one.op, one.cause) for one in found] == [

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.trees import encode_txn
 from zkd.base.jute import records, txn
 from zkd.base.jute.protocol import Op
 from zkd.ops.diagnosis.requests import rows_of
@@ -15,7 +16,7 @@ from zkd.storage.txnlog.log import LogWriter
 
 
 def test_a_write_has_its_result_while_another_frontend_lags(tmp_path: Path) -> None:
-    body = txn.encode(txn.TxnHeader(7, 1, 1, 5000, Op.DELETE), records.DeleteTxn("/a"))
+    body = encode_txn(txn.TxnHeader(7, 1, 1, 5000, Op.DELETE), records.DeleteTxn("/a"))
     request = (5.0, "127.0.0.1", 4000, 7, "DELE", "/a", 20, 1, 0.1, 1, ())
     answers = {
         "frontend 1": {"requests": [], "log_dir": str(tmp_path), "applied": 0},

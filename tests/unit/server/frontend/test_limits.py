@@ -325,7 +325,7 @@ def test_connections_of_other_front_ends_count() -> None:
     assert connections.count("a") == 3
     assert "from /a" in connections.refusal("a")
     assert connections.refusal("b") == ""
-    connections.set_others({"b": 1}, total=4)
+    connections.set_others({"b": 1, "d": 3})
     assert "max allowed is 5" in connections.refusal("c")
     connections.set_others({})
     assert connections.refusal("a") == ""

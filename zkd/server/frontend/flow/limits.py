@@ -251,10 +251,10 @@ class ConnectionCounter:
         self.max_per_address = settings.max_client_cnxns
         self.max_total = settings.max_cnxns or 0
 
-    def set_others(self, counts: Mapping[str, int], total: int | None = None) -> None:
-        """Store the other front-ends' connection counts by address. `total` overrides their sum."""
+    def set_others(self, counts: Mapping[str, int]) -> None:
+        """Store the other front-ends' connection counts by address."""
         self._others = counts
-        self._other_total = sum(counts.values()) if total is None else total
+        self._other_total = sum(counts.values())
 
     def refusal(self, address: str) -> str:
         """Return why one more connection from this address is refused, or "" if it is not."""
