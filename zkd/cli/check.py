@@ -15,7 +15,6 @@ from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.cli.terminal import code_line
 from zkd.config import Config
-from zkd.config.derived import storage_settings
 from zkd.config.runtime import of_a_running_server
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import may_be_member
@@ -49,9 +48,7 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
 
         given_up = stopped.accept_log_end(server)
     with bar(as_json) as progress:
-        findings = check_files(
-            server.data_dir, server.data_log_dir, storage_settings(server).tree, progress
-        )
+        findings = check_files(server.data_dir, server.data_log_dir, progress)
     is_running = True
     with suppress(PermissionError):  # the directory of another user's server
         is_running = of_a_running_server(server.data_dir, server.runtime_dir) is not None

@@ -75,7 +75,7 @@ class ZkdFormat(SnapshotFormat):
             part.unlink(missing_ok=True)
 
     def verify(self, path: Path) -> int:
-        found = check_tree_file(path, None, self._settings)
+        found = check_tree_file(path, None)
         if found:
             findings = "; ".join(finding.what for finding in found[:FINDINGS_SHOWN])
             raise ValueError(f"{path}: {findings}")

@@ -177,7 +177,7 @@ def test_a_peer_of_an_apache_ensemble_receives_its_tree(
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(work())
     engine.close()
-    assert check(mine, mine, TREE) == []
+    assert check(mine, mine) == []
     reader = open_tree(mine, mine, cache_bytes=1 << 20)
     assert seen_in(reader) == wanted
     assert session in reader.sessions()

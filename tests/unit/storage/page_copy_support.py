@@ -57,4 +57,4 @@ def content(path: Path) -> object:
 def findings_by_rows(path: Path) -> list[check.FileFinding]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(check, "verify_pages", lambda *_: None)
-        return check.check_tree_file(path, None, TreeSettings())
+        return check.check_tree_file(path, None)

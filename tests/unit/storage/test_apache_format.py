@@ -142,7 +142,7 @@ def imported(folder: Path, name: str, zxid: int) -> Engine:
 def test_import_and_export_keep_everything(tmp_path: Path, name: str) -> None:
     zxid = int(name.rpartition(".")[2], 16)
     imported(tmp_path, name, zxid).close()
-    assert check(tmp_path, tmp_path, EXTENDED) == []
+    assert check(tmp_path, tmp_path) == []
     reader = open_tree(tmp_path, tmp_path, cache_bytes=1 << 20)
     path = tmp_path / f"snapshot.{zxid:x}"
     with path.open("wb") as file:
@@ -222,7 +222,7 @@ def test_the_engine_replays_apaches_log_into_apaches_tree(tmp_path: Path) -> Non
     engine = Engine(tmp_path, tmp_path, SETTINGS, effects_of=replayer(SETTINGS))
     assert (engine.replayed, engine.durable) == (19, 0x13)
     engine.close()
-    assert check(tmp_path, tmp_path, EXTENDED) == []
+    assert check(tmp_path, tmp_path) == []
     reader = open_tree(tmp_path, tmp_path, cache_bytes=1 << 20)
     wanted, nodes = read(VECTORS / "standalone-snapshot.13")
     mine = {p: (d, raw[:56] + raw[60:], a) for p, d, raw, a in reader.nodes()}
@@ -368,7 +368,7 @@ def test_a_recorded_stream_is_read(
     assert end.size == len(stream)
     assert b"next packet".startswith(end.rest)
     digest = writer.finish(zxid)
-    assert check_tree_file(writer.path, bytes(16), EXTENDED) == []
+    assert check_tree_file(writer.path, bytes(16)) == []
     reader = TreeReader(writer.path)
     assert (reader.zxid, reader.digest) == (zxid, digest)
     assert len(list(reader.nodes())) == end.nodes

@@ -46,7 +46,7 @@ def test_nodes_are_listed_where_the_settings_want_them(tmp_path: Path, written: 
     writer.nodes([*FRESH_NODES, *(node(path) for path in OWNERS)])
     writer.finish(8)
     for settings in (EMULATED, PLAIN, EMULATED):
-        assert check_tree_file(writer.path, None, TreeSettings()) == []
+        assert check_tree_file(writer.path, None) == []
         db = apsw.Connection(str(writer.path))
         settle_owners(db, settings)
         ephemeral, special = tables(db)
@@ -63,7 +63,7 @@ def test_an_index_of_an_earlier_version_is_put_right(tmp_path: Path) -> None:
     db = apsw.Connection(str(writer.path))
     db.execute("DELETE FROM special")
     db.execute("INSERT INTO ephemeral VALUES(?, '/ttl')", (OWNERS["/ttl"],))
-    assert check_tree_file(writer.path, None, TreeSettings()) == []
+    assert check_tree_file(writer.path, None) == []
     settle_owners(db, PLAIN)
     assert tables(db) == (set(), {"/ttl"})
     db.close()

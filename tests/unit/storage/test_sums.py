@@ -110,7 +110,7 @@ def test_no_value_is_ever_read_with_a_flipped_bit(tree: Path) -> None:
 
 def test_check_finds_every_flipped_bit_of_what_is_stored(tree: Path) -> None:
     """Also in keys and indexes, where a reader cannot know; but for free space, everywhere."""
-    assert check_tree_file(tree, None, TreeSettings()) == []
+    assert check_tree_file(tree, None) == []
     whole = tree.read_bytes()
     stored = {b"value 3": 3, b"bob:": 4, b"count=9": 1, b"count=1,": 1}
     names = {b"n5": 2, b"zookeeper_stats": 2}  # in the row and in the index
@@ -122,7 +122,7 @@ def test_check_finds_every_flipped_bit_of_what_is_stored(tree: Path) -> None:
                 damaged = bytearray(whole)
                 damaged[at + 1] ^= 1 << bit
                 tree.write_bytes(damaged)
-                assert check_tree_file(tree, None, TreeSettings()), (text, at, bit)
+                assert check_tree_file(tree, None), (text, at, bit)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_a_changed_row_is_refused_by_reader_and_check_alike(
     assert "`zkd check`" in caught.value.mend
     assert isinstance(caught.value, ClientRefusal)
     assert caught.value.err == Err.DATA_INCONSISTENCY
-    findings = check_tree_file(tree, None, TreeSettings())
+    findings = check_tree_file(tree, None)
     assert any(f.what.startswith("checksum: ") and path in f.what for f in findings)
 
 
@@ -179,7 +179,7 @@ def test_changed_sessions_and_meta_values_are_refused(tree: Path) -> None:
     with raises("row_damaged", "0x77"):
         reader.sessions()
     reader.close()
-    first = check_tree_file(tree, None, TreeSettings())[0]
+    first = check_tree_file(tree, None)[0]
     assert re.search(r"checksum: .*session 0x77", first.what)
     for key in ("zxid", "digest", "node_count", "data_bytes", "generation"):
         change("UPDATE meta SET value = value + 1 WHERE key = ?", key)

@@ -115,7 +115,7 @@ def assert_member_catches_up(leader: Leader, folder: Path) -> None:
         assert_peer_has(peer, truth)
         assert_view_has(view, truth)
         storage.flush()
-    assert check_tree_file(writer.path, TREE_ID, SETTINGS) == []
+    assert check_tree_file(writer.path, TREE_ID) == []
     with closing(TreeReader(writer.path)) as stored:
         assert {row[0]: row[1:] for row in stored.nodes()} == truth.nodes
         assert stored.sessions() == truth.live

@@ -177,7 +177,7 @@ class StoppedServer:
             other_ensemble=other_ensemble,
         )
         if done.refusal is None:
-            for first in check(server.data_dir, server.data_log_dir, settings.tree, self.progress):
+            for first in check(server.data_dir, server.data_log_dir, self.progress):
                 raise OperatorError(
                     f"restored, but {first.what}", first.where, first.mend, code=first.code
                 )

@@ -60,7 +60,7 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
     ensemble."""
     try:
         with _unpacked(path, config) as (reader, _):
-            findings = check_tree_file(reader.path, None, tree_settings(config))
+            findings = check_tree_file(reader.path, None)
             if findings:
                 raise _damaged(path, findings[0].what)
             if not other_ensemble:

@@ -35,7 +35,6 @@ from zkd.storage.txnlog.log import LogMeta, LogReader, count_between, follows
 from zkd.storage.txnlog.mark import MarkClaims, read_mark
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
-from zkd.tree.settings import TreeSettings
 
 SLICE = 1000
 PER_KIND = 5
@@ -96,12 +95,7 @@ def _quiet(what: str, done: int, total: int) -> None:
     return None
 
 
-def check(
-    data_dir: Path,
-    log_dir: Path,
-    settings: TreeSettings | None = None,
-    progress: Progress = _quiet,
-) -> list[FileFinding]:
+def check(data_dir: Path, log_dir: Path, progress: Progress = _quiet) -> list[FileFinding]:
     """Return all defects in the files of one server. Raises OperatorError if a full disk or the
     permissions prevent the check."""
     log_path = find_log(log_dir)
@@ -130,7 +124,7 @@ def check(
     finally:
         log.close()
     if meta is not None:
-        for finding in check_tree_file(path, meta.id, settings or TreeSettings(), progress):
+        for finding in check_tree_file(path, meta.id, progress):
             findings.append(replace(finding, mend=finding.mend or MEND_TREE))
     return findings
 
@@ -283,20 +277,15 @@ def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
     except (apsw.Error, OperatorError, UnicodeDecodeError):
         return []
     path = tree_path(data_dir, meta.generation)
-    findings = check_tree_file(path, meta.id, TreeSettings(), contents=False)
+    findings = check_tree_file(path, meta.id, contents=False)
     return [replace(finding, mend=finding.mend or MEND_TREE) for finding in findings]
 
 
 def check_tree_file(
-    path: Path,
-    tree_id: bytes | None,
-    settings: TreeSettings,
-    progress: Progress = _quiet,
-    *,
-    contents: bool = True,
+    path: Path, tree_id: bytes | None, progress: Progress = _quiet, *, contents: bool = True
 ) -> list[FileFinding]:
     """Return the defects of one tree-N.db or snapshot. If `contents` is false, only SQLite's
-    structure is checked. The result does not depend on `settings`, which a command may not know."""
+    structure is checked. The result depends on no setting, because a command may know none."""
     where = str(path)
     if not path.exists():
         return [FileFinding(where, "is missing", code="tree_missing")]

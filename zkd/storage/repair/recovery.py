@@ -320,24 +320,20 @@ def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | 
             "too"
         )
         raise TreeDamaged(fault, str(tree.path), mend, code="files_mismatch")
-    _require_sound(opened, settings, fault, progress)
+    _require_sound(opened, fault, progress)
     opened.notes.append(f"{fault}: the tree is intact, and the log brings it up to date")
 
 
-def _require_sound(
-    opened: Opened, settings: StorageSettings, fault: str, progress: Progress | None
-) -> None:
+def _require_sound(opened: Opened, fault: str, progress: Progress | None) -> None:
     """Check all of a tree file that is suspect for the reason `fault`; raise TreeDamaged for any
     defect. A missing digest is a defect: only the digest shows that all pages are of one moment."""
     tree = opened.tree
     if tree.zxid and not tree.digest:
         raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
-    _require_intact(tree, settings, fault, progress, max(1, opened.log.count(tree.zxid)))
+    _require_intact(tree, fault, progress, max(1, opened.log.count(tree.zxid)))
 
 
-def _require_intact(
-    tree: TreeWriter, settings: StorageSettings, fault: str, progress: Progress | None, rows: int
-) -> None:
+def _require_intact(tree: TreeWriter, fault: str, progress: Progress | None, rows: int) -> None:
     """Read all of a tree file, and raise TreeDamaged for any defect. `rows` is the total that
     `progress` is told."""
 
@@ -345,7 +341,7 @@ def _require_intact(
         if progress is not None:
             progress(0, rows)
 
-    for finding in check_tree_file(tree.path, tree.id, settings.tree, report):
+    for finding in check_tree_file(tree.path, tree.id, report):
         raise TreeDamaged(f"{fault}; {finding.what}", str(tree.path), MEND_TREE)
 
 
@@ -360,7 +356,7 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
             "at the end of the log"
         )
     if has_damaged_page(log, progress, thorough=settings.accept_log_end):
-        _require_intact(tree, settings, f"{log.path} has a damaged page", progress, 1)
+        _require_intact(tree, f"{log.path} has a damaged page", progress, 1)
         keep_only_rows_above(log, tree.zxid)
         opened.forgotten = log.meta.purged_to
         opened.notes.append(
@@ -378,7 +374,7 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
         log.mark_incomplete()  # the mark is about to be overwritten
         opened.must_synchronize = f"{log.path}: {reason}"
     elif _is_copy(opened, settings):
-        _require_sound(opened, settings, reason, progress)
+        _require_sound(opened, reason, progress)
         data_dir = tree.path.parent
         identity.write(data_dir, identity.read(data_dir).renewed(tree.zxid))
         end_sessions_of(tree)

@@ -156,7 +156,7 @@ def restore(
         with explained(snapshot, "use another snapshot, in zkd or apache format"):
             reader = stack.enter_context(_opened(snapshot, data_dir, settings))
         stack.enter_context(writing(data_dir))
-        _check(reader.path, None, settings, progress, f"{snapshot} is damaged")
+        _check(reader.path, None, progress, f"{snapshot} is damaged")
         source = ensemble_of(snapshot, reader)
         if existing is ExistingData.REPLACE and not other_ensemble:
             require_related(source, str(snapshot), data_dir, log_dir, "--other-ensemble")
@@ -192,7 +192,7 @@ def restore(
 def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
     """Raise OperatorError if the snapshot `name` or the existing data prevents a restore."""
     _refuse(job.data_dir, job.log_dir, existing)
-    _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
+    _check(job.reader.path, None, job.progress, f"{name} is damaged")
     if existing is ExistingData.KEEP_LOG:
         with leaving_no_trace():
             job.fitting_log()
@@ -340,10 +340,8 @@ def files_of(folder: Path) -> list[Path]:
     return files + sorted(path for path in folder.iterdir() if TREE_FILE.match(path.name))
 
 
-def _check(
-    path: Path, tree_id: bytes | None, settings: StorageSettings, progress: Progress, text: str
-) -> None:
-    findings = check_tree_file(path, tree_id, settings.tree, progress)
+def _check(path: Path, tree_id: bytes | None, progress: Progress, text: str) -> None:
+    findings = check_tree_file(path, tree_id, progress)
     if findings:
         listed = "; ".join(finding.what for finding in findings[:FINDINGS_SHOWN])
         raise OperatorError(
@@ -412,7 +410,7 @@ class RestoreJob:
             path = self._write_tree(number, tree_id)
             if ends_sessions:
                 end_sessions_in(path, self.settings)
-            _check(path, tree_id, self.settings, self.progress, "the written data is damaged")
+            _check(path, tree_id, self.progress, "the written data is damaged")
             if count and fuzzy:
                 self._mark_fuzzy(path, end)
             verify(path, fresh)
@@ -587,7 +585,7 @@ class RestoreJob:
             mark.close()
         try:
             text = "the snapshot does not match the log"
-            _check(path, log.meta.id, self.settings, self.progress, text)
+            _check(path, log.meta.id, self.progress, text)
         except BaseException:
             remove_tree(path)
             raise

@@ -102,7 +102,7 @@ def test_a_tree_arrives_whole_and_packets_go_on(
     on_loop(work())
     engine.close()
     assert contents(learner) == contents(leader)
-    assert check(learner, learner, TREE) == []
+    assert check(learner, learner) == []
 
 
 @pytest.mark.suite("scale")
