@@ -61,7 +61,7 @@ class Suite:
 
 _ROWS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 SUITES = {name: Suite(name, **row) for name, row in _ROWS.items()}
-CI = Suite("ci", "are those of .ci/run, on the release's commit", minutes=45, rerun_by=["*"])
+CI = Suite("ci", "run in .ci/run, on the release's commit", minutes=45, rerun_by=["*"])
 
 
 def lock_machine() -> int:

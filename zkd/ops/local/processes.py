@@ -45,8 +45,8 @@ _LAUNCHES: Final = itertools.count()
 same time."""
 
 Wait = Callable[[float, Collection[str]], dict[str, Reply]]
-"""Waits for the named processes, at most until so many seconds after the query, and returns all
-answers so far."""
+"""Waits for the named processes, and returns all answers so far. The timeout is in seconds, counted
+from the query."""
 
 
 def living(runtime_dir: Path, *kinds: str) -> dict[str, int]:

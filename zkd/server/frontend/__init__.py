@@ -20,7 +20,7 @@ Each entry imports only those below it:
     replica/             the copy of the tree: replica, tree_view, frozen_tree, cache, packed
     connections/         client, the connection that all parts refer to; its states and buffers
     grant.py             when clients may be answered; the board of applied zxids
-    metrics.py           the metrics that all parts count; counters.py has those of each request
+    metrics.py           the metrics that all parts count; counters.py has the request metrics
 
 A read:  ClientProtocol.data_received -> Pipeline.receive -> the cache, or Reads.run
 A write: Pipeline.receive -> WriteQueue.submit -> ToPeer; later FromPeer -> Commits.apply_ready

@@ -139,7 +139,7 @@ def default() -> Target:
 
 
 def test_the_default_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    # A server on port 2181, such as that of `make run`, would be the default.
+    # A server on port 2181, which `make run` starts, would be the default.
     monkeypatch.setattr("zkd.ops.local.listeners.users_at", lambda *_: set())
     monkeypatch.chdir(tmp_path)
     here = tmp_path / "zkd-data"
