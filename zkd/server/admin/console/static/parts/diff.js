@@ -63,7 +63,7 @@ function linesOf(before, after) {
 
 export function Diff({ before, after, label, same = "The data is identical." }) {
   const lines = useMemo(() => linesOf(before, after), [before, after]);
-  if (before === after) return html`<p class="muted padded">${same}</p>`;
+  if (before === after) return html`<p class="muted">${same}</p>`;
   const line = (own) => html`
     <div class=${own.kind}><span class="sign">${SIGNS[own.kind] ?? " "}</span><${Words} ...${own} /></div>
   `;

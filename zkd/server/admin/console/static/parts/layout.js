@@ -9,7 +9,7 @@ export function Page({ title, heading, about, actions, children }) {
     document.title = `${title} · zkd`;
   }, [title]);
   return html`
-    <div class="page-head">
+    <div class="headline page-head">
       <div>
         <h1>${heading ?? title}</h1>
         ${about && html`<p class="muted">${about}</p>`}
@@ -26,7 +26,7 @@ export function Card({ title, about, actions, kind = "", children }) {
       ${
         title &&
         html`
-          <div class="card-head">
+          <div class="headline card-head">
             <h2>${title}${about && html` <span class="about">${about}</span>`}</h2>
             ${actions && html`<div class="actions">${actions}</div>`}
           </div>

@@ -62,7 +62,7 @@ export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms,
   return html`
     <h3 class="section">Stat</h3>
     <${Facts} facts=${facts} />
-    <div class="section with-action">
+    <div class="headline section">
       <h3>
         ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span>
       </h3>

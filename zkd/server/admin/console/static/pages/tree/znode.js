@@ -83,7 +83,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
 
   return html`
     <section class="card znode" aria-label="Znode">
-      <div class="znode-head">
+      <div class="headline znode-head">
         <div>
           <h2>
             <span class="mono"><${Text}
