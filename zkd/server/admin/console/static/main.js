@@ -2,18 +2,12 @@
 
 import { send, server } from "./lib/api.js";
 import { drafts, keepDraftsOf, userOf } from "./lib/drafts.js";
-import { html, render, useEffect, useLayoutEffect, useState } from "./lib/libraries.js";
+import { useEvent } from "./lib/events.js";
+import { html, render, useLayoutEffect, useState } from "./lib/libraries.js";
 import { useApi } from "./lib/load.js";
 import { SignIn } from "./pages/sign-in.js";
 import { Loaded, signInForm } from "./parts/states.js";
 import { Shell } from "./shell.js";
-
-function useEvent(target, name, listener) {
-  useEffect(() => {
-    target.addEventListener(name, listener);
-    return () => target.removeEventListener(name, listener);
-  }, []);
-}
 
 /** Signs in with the token of the operator's link, and takes the token out of the address. Returns the error, if any. */
 async function followLink() {

@@ -17,7 +17,7 @@ import { Slow } from "./pages/slow.js";
 import { Tenants } from "./pages/tenants.js";
 import { Top } from "./pages/top.js";
 import { Tree } from "./pages/tree/page.js";
-import { Icon } from "./parts/icon.js";
+import { Icon, IconButton } from "./parts/icon.js";
 import { Badge, Card, Notice, Page } from "./parts/layout.js";
 import { OpensSessions } from "./parts/links.js";
 import { outageIn, Problem } from "./parts/problem.js";
@@ -115,16 +115,8 @@ function Account({ me }) {
   return html`
     <div class="account">
       ${me.signed_in ? html`<${User} me=${me} />` : html`<${SignInButton} />`}
-      <button type="button" class="button quiet" aria-label="Use the ${other} theme" title="Use the ${other} theme"
-        onClick=${() => chooseTheme(other)}><${Icon} name=${other} /></button>
-      ${
-        me.signed_in &&
-        html`
-          <button type="button" class="button quiet" aria-label="Sign out" title="Sign out" onClick=${signOut}>
-            <${Icon} name="leave" />
-          </button>
-        `
-      }
+      <${IconButton} label="Use the ${other} theme" icon=${other} onClick=${() => chooseTheme(other)} />
+      ${me.signed_in && html`<${IconButton} label="Sign out" icon="leave" onClick=${signOut} />`}
     </div>
   `;
 }

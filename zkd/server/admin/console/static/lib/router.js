@@ -1,6 +1,6 @@
 // The page and its parameters are in the address, after "#": #/tree?path=/app&tab=history.
 
-import { useEffect, useState } from "./libraries.js";
+import { useObserved } from "./events.js";
 
 /** Returns the address of a page. Parameters without a value are left out. */
 export function link(page, parameters = {}) {
@@ -25,13 +25,4 @@ export function amend(changes) {
 }
 
 /** Returns the current { page, parameters }, and renders again when they change. The first page's name is empty. */
-export function useRoute() {
-  const [route, setRoute] = useState(current);
-  useEffect(() => {
-    const update = () => setRoute(current());
-    update();
-    addEventListener("hashchange", update);
-    return () => removeEventListener("hashchange", update);
-  }, []);
-  return route;
-}
+export const useRoute = () => useObserved(window, "hashchange", current);

@@ -1,6 +1,6 @@
 // Light or dark: the system's choice, unless the user has chosen the other one.
 
-import { useEffect, useState } from "./libraries.js";
+import { useObserved } from "./events.js";
 
 const KEY = "zkd.theme";
 const systemIsDark = matchMedia("(prefers-color-scheme: dark)");
@@ -25,15 +25,7 @@ export function chooseTheme(theme) {
 }
 
 /** Returns "light" or "dark", and renders again when that changes. */
-export function useTheme() {
-  const [theme, setTheme] = useState(document.documentElement.dataset.theme);
-  useEffect(() => {
-    const update = () => setTheme(document.documentElement.dataset.theme);
-    changes.addEventListener("change", update);
-    return () => changes.removeEventListener("change", update);
-  }, []);
-  return theme;
-}
+export const useTheme = () => useObserved(changes, "change", () => document.documentElement.dataset.theme);
 
 try {
   chosen = localStorage.getItem(KEY);

@@ -4,7 +4,7 @@ import { capital } from "../lib/format.js";
 import { html, useEffect, useRef } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { go } from "../lib/router.js";
-import { Card, Facts, Notice, Page } from "../parts/layout.js";
+import { Alert, Card, Facts, Notice, Page } from "../parts/layout.js";
 import { PathLink } from "../parts/links.js";
 import { SignInButton } from "../parts/states.js";
 import { Message, Text } from "../parts/text.js";
@@ -65,10 +65,7 @@ function Explanation({ path, operation, me }) {
   useEffect(() => {
     if (data || error) scrollTo(0, document.body.scrollHeight);
   }, [path, operation, Boolean(data || error)]);
-  if (error)
-    return html`
-      <${Notice} tone="warning" role="alert" title="There is no explanation"><${Message} value=${error.message} /><//>
-    `;
+  if (error) return html`<${Alert} error=${error} tone="warning" title="There is no explanation" />`;
   if (!data) return null;
   const [tone, title] = VERDICTS[data.verdict];
   const sentence = (text) => html`<p><${Text} value="${capital(text)}." /></p>`;

@@ -3,8 +3,8 @@
 import { send } from "../lib/api.js";
 import { drafts, leaveFor } from "../lib/drafts.js";
 import { html, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
-import { Notice } from "../parts/layout.js";
-import { Message, Text } from "../parts/text.js";
+import { Alert, Notice } from "../parts/layout.js";
+import { Text } from "../parts/text.js";
 
 const WITHOUT_PASSWORD = {
   ip: "You will be identified by your IP address.",
@@ -121,7 +121,7 @@ export function SignIn({ me, refusal, onDone, onCancel }) {
         }
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
         ${scheme?.weak && me.login_required && html`<${Weak} me=${me} scheme=${scheme} />`}
-        ${error && html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`}
+        <${Alert} error=${error} />
         ${scheme && html`<button class=${elsewhere.length ? "button" : "button primary"}>Sign in</button>`}
         ${onCancel && html`<button type="button" class="button" onClick=${onCancel}>Cancel</button>`}
       </form>

@@ -21,7 +21,7 @@ const servers = (ids) =>
     ${ids.length > 1 ? "servers" : "server"} ${ids.toSorted((one, other) => one - other).join(", ")}
   </span>`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
-const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
+const DEFAULTS = { name: path, by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
 function size(entry) {
   const bound = entry.complete ? "" : "≥ ";
   return html`<span class="muted">${bound}${bytes(entry.bytes)} · </span>${bound}${count(entry.znodes)}`;
@@ -35,33 +35,25 @@ const LISTS = [
       `${rate(entry.operations_per_s)} operations · ${bytes(Math.round(entry.bytes_per_s))} · ` +
       `${rate(entry.watch_events_per_s)} watch events`,
     none: "No recent requests.",
-    ...perSecond,
   },
   {
     field: "costly_paths",
     title: "Paths by cost",
-    name: path,
     none: "No recent load on paths that you may see.",
-    ...perSecond,
   },
   {
     field: "read_paths",
     title: "Most read",
-    name: path,
     none: "No recent reads of paths that you may see.",
-    ...perSecond,
   },
   {
     field: "written_paths",
     title: "Most written",
-    name: path,
     none: "No recent writes to paths that you may see.",
-    ...perSecond,
   },
   {
     field: "watched_paths",
     title: "Most watched",
-    name: path,
     none: "No watches on paths that you may see.",
     by: "watches",
     about: "watches",
@@ -70,13 +62,12 @@ const LISTS = [
   {
     field: "subtrees",
     title: "Largest subtrees",
-    name: path,
     none: "You may read no child of /.",
     by: "znodes",
     about: "znodes",
     value: size,
   },
-];
+].map((list) => ({ ...DEFAULTS, ...list }));
 
 /** The entries of a list, without those that would read 0. */
 const ranked = ({ field, by }, data) => (data[field] ?? []).filter((entry) => rate(entry[by]) !== "0");

@@ -1,7 +1,7 @@
 // Inputs and buttons that several pages use.
 
 import { html, useEffect, useRef, useState } from "../lib/libraries.js";
-import { Icon } from "./icon.js";
+import { Icon, IconButton } from "./icon.js";
 
 const TYPING_PAUSE_MS = 250;
 
@@ -53,11 +53,6 @@ export function Copy({ label, text }) {
       () => setCopied(text),
       () => setCopied(null),
     );
-  const title = copied === text ? "Copied" : label;
-  return html`
-    <button type="button" class="button quiet" aria-label=${title} title=${title} onClick=${copy}
-      onBlur=${() => setCopied(null)}>
-      <${Icon} name=${copied === text ? "good" : "copy"} />
-    </button>
-  `;
+  const [title, icon] = copied === text ? ["Copied", "good"] : [label, "copy"];
+  return html`<${IconButton} label=${title} icon=${icon} onClick=${copy} onBlur=${() => setCopied(null)} />`;
 }

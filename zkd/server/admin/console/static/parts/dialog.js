@@ -1,8 +1,7 @@
 // A question before a change.
 
 import { html, useId, useLayoutEffect, useRef, useState } from "../lib/libraries.js";
-import { Notice } from "./layout.js";
-import { Message } from "./text.js";
+import { Alert } from "./layout.js";
 
 /** A key that is held down must not answer a second question that the user has not read. */
 function ignoreHeldEnter(event) {
@@ -38,12 +37,21 @@ export function Confirm({ title, verb, tone = "danger", kind, disabled = false, 
       <form onSubmit=${confirm} onKeyDown=${ignoreHeldEnter}>
         <h2 id=${id}>${title}</h2>
         ${children}
-        ${error && html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`}
+        <${Alert} error=${error} />
         <div class="actions">
           <button type="button" class="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
           <button class="button ${tone}" aria-disabled=${busy || disabled}>${verb}</button>
         </div>
       </form>
     </dialog>
+  `;
+}
+
+/** A button that opens the dialog `view`, which gets the other properties and `onClose`. */
+export function DialogButton({ title, view, ...properties }) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <button type="button" class="button" onClick=${() => setOpen(true)}>${title}</button>
+    ${open && html`<${view} ...${properties} onClose=${() => setOpen(false)} />`}
   `;
 }

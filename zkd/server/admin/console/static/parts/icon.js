@@ -38,3 +38,12 @@ const PATHS = {
 export function Icon({ name }) {
   return html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;
 }
+
+/** A button that shows only an icon. `label` is its name and its tooltip. */
+export function IconButton({ label, icon, ...attributes }) {
+  return html`
+    <button type="button" class="button quiet" aria-label=${label} title=${label} ...${attributes}>
+      <${Icon} name=${icon} />
+    </button>
+  `;
+}

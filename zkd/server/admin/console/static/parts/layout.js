@@ -2,6 +2,7 @@
 
 import { html, useEffect } from "../lib/libraries.js";
 import { Icon } from "./icon.js";
+import { Message } from "./text.js";
 
 /** A page with its heading, which is also the tab's title. `heading` replaces the visible one. */
 export function Page({ title, heading, about, actions, children }) {
@@ -54,6 +55,11 @@ export function Notice({ tone = "info", title, action, role, children }) {
       ${action}
     </div>
   `;
+}
+
+/** Announces an error, if there is one. */
+export function Alert({ error, tone = "critical", title }) {
+  return error && html`<${Notice} tone=${tone} role="alert" title=${title}><${Message} value=${error.message} /><//>`;
 }
 
 /** Names with their values, from [name, value] pairs. False entries are left out. */

@@ -1,6 +1,6 @@
 // The members that a page has asked without getting an answer.
 
-import { capital } from "../lib/format.js";
+import { capital, servers } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
 import { Notice } from "./layout.js";
 import { Message } from "./text.js";
@@ -8,16 +8,11 @@ import { Message } from "./text.js";
 // These members never answer, so nothing has gone wrong.
 const EXPECTED = ["apache", "older"];
 
-function names(ids) {
-  if (ids.length === 1) return `Server ${ids[0]}`;
-  return `Servers ${ids.slice(0, -1).join(", ")} and ${ids.at(-1)}`;
-}
-
 /** Names the members in the field `silent_members` of a response, or shows nothing. */
 export function Silent({ members, outcome = "not included" }) {
   if (!members?.length) return null;
   const tone = members.every((one) => EXPECTED.includes(one.reason)) ? "info" : "warning";
-  const title = `${names(members.map((one) => one.id))} ${members.length === 1 ? "is" : "are"} ${outcome}`;
+  const title = `${capital(servers(members.map((one) => one.id)))} ${members.length === 1 ? "is" : "are"} ${outcome}`;
   const line = (one) =>
     html`
       <div key=${one.id}>

@@ -3,7 +3,7 @@
 import { count } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
 import { link } from "../lib/router.js";
-import { Icon } from "./icon.js";
+import { Icon, IconButton } from "./icon.js";
 import { Notice } from "./layout.js";
 import { Message } from "./text.js";
 
@@ -57,12 +57,6 @@ export function Loaded({ result, children }) {
 
 /** The place in a list of `usePages`, and the buttons to its other pages. */
 export function Pager({ pages, shown, total }) {
-  const button = (label, icon, move) => html`
-    <button type="button" class="button quiet" aria-label=${label} title=${label} aria-disabled=${!move}
-      onClick=${move}>
-      <${Icon} name=${icon} />
-    </button>
-  `;
   return html`
     <div class="card-foot">
       <span>
@@ -70,8 +64,8 @@ export function Pager({ pages, shown, total }) {
         ${total != null && ` of ${count(total)}`}
       </span>
       <div class="actions">
-        ${button("Previous page", "left", pages.previous)}
-        ${button("Next page", "right", pages.next)}
+        <${IconButton} label="Previous page" icon="left" aria-disabled=${!pages.previous} onClick=${pages.previous} />
+        <${IconButton} label="Next page" icon="right" aria-disabled=${!pages.next} onClick=${pages.next} />
       </div>
     </div>
   `;

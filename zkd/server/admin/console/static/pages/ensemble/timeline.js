@@ -11,17 +11,12 @@ import { Silent } from "../../parts/silent.js";
 import { Loaded } from "../../parts/states.js";
 import { Message, visible } from "../../parts/text.js";
 
-const MINUTES = new Map([
-  ["10m", 10],
-  ["1h", 60],
-  ["24h", 1440],
-  ["7d", 10080],
-]);
+// The parameter `range`, its title and its minutes.
 const RANGES = [
-  ["10m", "10 min"],
-  ["1h", "1 h"],
-  ["24h", "24 h"],
-  ["7d", "7 days"],
+  ["10m", "10 min", 10],
+  ["1h", "1 h", 60],
+  ["24h", "24 h", 1440],
+  ["7d", "7 days", 10080],
 ];
 const LANES = ["Elections", "Expirations", "Other"];
 const FEW = 5;
@@ -85,8 +80,8 @@ function Events({ events, truncated, standalone }) {
 const Missing = ({ members }) => members.length > 0 && html`<div class="padded"><${Silent} members=${members} /></div>`;
 
 export function Timeline({ range, now }) {
-  const chosen = MINUTES.has(range) ? range : "1h";
-  const span = MINUTES.get(chosen) * 60000;
+  const [chosen, , minutes] = RANGES.find(([value]) => value === range) ?? RANGES[1];
+  const span = minutes * 60000;
   // The server's clock decides what is in the range, and the browser's only how much time has passed.
   const [skew] = useState(now - Date.now());
   const load = () => get("timeline", { members: "all", since_ms: Math.round(Date.now() + skew - span) });

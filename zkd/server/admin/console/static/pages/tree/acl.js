@@ -4,8 +4,8 @@ import { get, send } from "../../lib/api.js";
 import { count, plural } from "../../lib/format.js";
 import { html, useRef, useState } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
-import { Confirm } from "../../parts/dialog.js";
-import { Icon } from "../../parts/icon.js";
+import { Confirm, DialogButton } from "../../parts/dialog.js";
+import { IconButton } from "../../parts/icon.js";
 import { Badge, Notice } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
 import { Table } from "../../parts/table.js";
@@ -87,9 +87,7 @@ function Entry({ entry, number, schemes, asksPassword, onChange, onRemove }) {
             autocomplete="new-password" onInput=${({ target }) => onChange({ password: target.value })} />`
         }
       </div>
-      <button type="button" class="button quiet" aria-label="Remove entry ${number}" title="Remove" onClick=${onRemove}>
-        <${Icon} name="close" />
-      </button>
+      <${IconButton} label="Remove entry ${number}" icon="close" title="Remove" onClick=${onRemove} />
       ${
         visible(id) !== id &&
         html`<p class="note">The ID has invisible characters: <span class="mono"><${Text} value=${id} /></span></p>`
@@ -123,7 +121,7 @@ export function Entries({ entries, schemes, me, asksPassword = true, onChange })
   `;
 }
 
-function Editor({ path, me, onDone, onClose }) {
+function Editor({ path, me, onChange, onClose }) {
   const base = useApi("acl", { path });
   const [edited, setEdited] = useState(null);
   const [current, setCurrent] = useState(null);
@@ -145,7 +143,7 @@ function Editor({ path, me, onDone, onClose }) {
       else throw error;
       return false;
     }
-    return onDone();
+    return onChange();
   }
 
   const form = ({ schemes }) => html`
@@ -178,13 +176,7 @@ function Editor({ path, me, onDone, onClose }) {
   `;
 }
 
-export function EditAcl({ path, me, onChange }) {
-  const [open, setOpen] = useState(false);
-  return html`
-    <button type="button" class="button" onClick=${() => setOpen(true)}>Edit ACL</button>
-    ${open && html`<${Editor} path=${path} me=${me} onDone=${onChange} onClose=${() => setOpen(false)} />`}
-  `;
-}
+export const EditAcl = (properties) => html`<${DialogButton} title="Edit ACL" view=${Editor} ...${properties} />`;
 
 /** The same button for a znode that the user may not read, if the user may change its ACL. */
 export function RepairAcl({ path, me, onChange }) {

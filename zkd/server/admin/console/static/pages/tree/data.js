@@ -2,6 +2,7 @@
 
 import { fromBase64, hexDump, jsonTokens, toLossyText, toText } from "../../lib/bytes.js";
 import { drafts } from "../../lib/drafts.js";
+import { useObserved } from "../../lib/events.js";
 import { bytes as size } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { Choice, Copy } from "../../parts/controls.js";
@@ -26,18 +27,8 @@ function whyReadOnly(me, znode) {
   return !znode.allowed.includes("w") && "Read-only: the ACL does not let you write";
 }
 
-function useHexWidth() {
-  const [isNarrow, setNarrow] = useState(narrow.matches);
-  useLayoutEffect(() => {
-    const update = () => setNarrow(narrow.matches);
-    narrow.addEventListener("change", update);
-    return () => narrow.removeEventListener("change", update);
-  }, []);
-  return isNarrow ? 8 : 16;
-}
-
 function Viewer({ znode, children }) {
-  const width = useHexWidth();
+  const width = useObserved(narrow, "change", () => (narrow.matches ? 8 : 16));
   const [stored, setStored] = useState(false);
   const [chosen, setChosen] = useState(null);
   const { data, truncated } = (!stored && znode.decompressed) || znode;

@@ -3,11 +3,12 @@
 import { bytes, count, dateAndClock, MISSING, milliseconds, plural } from "../../lib/format.js";
 import { html } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
+import { DialogButton } from "../../parts/dialog.js";
 import { Bar, Facts } from "../../parts/layout.js";
 import { PathLink, SessionLink } from "../../parts/links.js";
 import { Message } from "../../parts/text.js";
 import { AclTable, EditAcl, PERMISSIONS } from "./acl.js";
-import { EditSubtreeAcls } from "./subtree-acls.js";
+import { SubtreeAclEditor } from "./subtree-acls.js";
 
 const mono = (text) => html`<span class="mono">${text}</span>`;
 
@@ -72,7 +73,7 @@ export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms,
         html`
           <div class="actions">
             <${EditAcl} ...${editing} />
-            ${hasSubtree && html`<${EditSubtreeAcls} ...${editing} />`}
+            ${hasSubtree && html`<${DialogButton} title="Edit subtree ACLs" view=${SubtreeAclEditor} ...${editing} />`}
           </div>
         `
       }

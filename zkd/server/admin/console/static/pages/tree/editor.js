@@ -7,10 +7,9 @@ import { moment } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
 import { Diff } from "../../parts/diff.js";
-import { Notice } from "../../parts/layout.js";
+import { Alert, Notice } from "../../parts/layout.js";
 import { Client } from "../../parts/links.js";
 import { Loaded } from "../../parts/states.js";
-import { Message } from "../../parts/text.js";
 
 const MAX_BYTES = 4194304;
 
@@ -91,10 +90,7 @@ function Form({ base, CodeField, onDone }) {
       ${current && html`<${Conflict} base=${base} current=${current} />`}
       <${CodeField} label="Data of version ${base.stat.version}, as ${form.name}" path=${path} text=${text}
         plain=${form.name === "hex"} view=${field} onInput=${input} />
-      ${
-        error &&
-        html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Message} value=${error.message} /><//>`
-      }
+      <${Alert} error=${error} title="Saving failed" />
       <div class="actions">
         <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>
           ${current ? `Overwrite version ${current.stat.version}` : "Save"}

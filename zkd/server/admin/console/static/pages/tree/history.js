@@ -23,6 +23,7 @@ export const OPERATIONS = {
 const PATIENCE_MS = 60000;
 const hasData = ({ op }) => op !== "setAcl" && op !== "delete";
 const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
+const orUnknown = (error) => (isHidden(error) ? { unknown: error.message } : Promise.reject(error));
 
 /** Who made a change, and its cause if it had one. */
 export function Author({ change }) {
@@ -36,8 +37,7 @@ export function Author({ change }) {
 }
 
 function AclComparison({ path, change }) {
-  const at = (zxid) =>
-    get("history/acl", { path, zxid }).catch((error) => (isHidden(error) ? {} : Promise.reject(error)));
+  const at = (zxid) => get("history/acl", { path, zxid }).catch(orUnknown);
   const result = useLoad(change.zxid, () => Promise.all([zxidBefore(change.zxid), change.zxid].map(at)));
   const text = ({ acl = [] }) => aclText(acl);
   const diff = ([before, after]) => html`
@@ -67,10 +67,7 @@ function Comparison({ path, change, others }) {
   async function load() {
     const after = await at(change.zxid);
     if (!from && change.op === "create") return [{}, after];
-    const before = await at(from || zxidBefore(change.zxid)).catch((error) => {
-      if (isHidden(error)) return { unknown: error.message };
-      throw error;
-    });
+    const before = await at(from || zxidBefore(change.zxid)).catch(orUnknown);
     return [before, after];
   }
 
@@ -155,6 +152,20 @@ function Change({ path, change, changes, open, onToggle, onRestore }) {
   `;
 }
 
+/** The changes that `scan` has found, and the `notes` that are not empty. `title` and `none` describe an empty list. */
+export function ChangeList({ scan, kind = "", item, title = "No changes found", none, notes }) {
+  const note = (text) => text && html`<p class="note"><${Message} value=${text} /></p>`;
+  return html`
+    ${
+      scan.data.length
+        ? html`<ol class="changes ${kind}">${scan.data.map(item)}</ol>`
+        : html`<${Empty} icon="slow" title=${title}>${none}${scan.more && " so far"}.<//>`
+    }
+    <${More} scan=${scan} title="Show older changes" />
+    ${notes.some(Boolean) && html`<div class="remarks">${notes.map(note)}</div>`}
+  `;
+}
+
 /** `revision` is that of the znode now. The list stays as it is until the user asks for newer changes. */
 export function History({ path, revision, me, onChange }) {
   const [shown, setShown] = useState(revision);
@@ -177,27 +188,15 @@ export function History({ path, revision, me, onChange }) {
       onToggle=${() => setOpened(index === opened ? null : index)}
       onRestore=${me.may_write && (index > 0 || change.op === "delete" || shown !== revision) && ask} />
   `;
-  const list = (changes) => html`
+  const list = () => html`
     ${
       shown !== revision &&
       html`
         <div class="toolbar"><button type="button" class="button" onClick=${refresh}>Show newer changes</button></div>
       `
     }
-    ${
-      changes.length
-        ? html`<ol class="changes">${changes.map(item)}</ol>`
-        : html`
-          <${Empty} icon="slow" title="No changes found">
-            The history has no changes to this znode that you may see${scan.more && " so far"}.
-          <//>
-        `
-    }
-    <${More} scan=${scan} title="Show older changes" />
-    ${
-      scan.page?.earlier_changes &&
-      html`<div class="remarks"><p class="note"><${Message} value=${scan.page.earlier_changes} /></p></div>`
-    }
+    <${ChangeList} scan=${scan} item=${item} none="The history has no changes to this znode that you may see"
+      notes=${[scan.page?.earlier_changes]} />
   `;
   return html`${view}<${Loaded} result=${scan}>${list}<//>`;
 }

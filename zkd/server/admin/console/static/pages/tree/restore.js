@@ -8,7 +8,7 @@ import { useLoad } from "../../lib/load.js";
 import { Choice } from "../../parts/controls.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Diff } from "../../parts/diff.js";
-import { Badge, Notice } from "../../parts/layout.js";
+import { Alert, Badge, Notice } from "../../parts/layout.js";
 import { Loading } from "../../parts/states.js";
 import { Message, Text } from "../../parts/text.js";
 import { aclText, Grants } from "./acl.js";
@@ -16,10 +16,6 @@ import { Conflicts, Remains } from "./conflicts.js";
 
 // The server takes up to 20 s for a plan, and 60 s for the writes.
 const PATIENCE_MS = 120000;
-const SCOPES = [
-  ["missing", "Only missing znodes"],
-  ["subtree", "Whole subtree"],
-];
 const PARTS = [
   ["setData", "Data"],
   ["setAcl", "ACL"],
@@ -187,14 +183,12 @@ function Plan({ plan, onDecide }) {
   `;
 }
 
-function Restore({ path, zxid, scope: first, op: firstOp, action, offersParts, onDone, onClose }) {
+function Restore({ path, zxid, scope, op: firstOp, action, offersParts, onDone, onClose }) {
   const [op, setOp] = useState(firstOp);
-  const [scope, setScope] = useState(first);
   const [round, setRound] = useState(0);
   const [decisions, setDecisions] = useState({});
   const parameters = { path, zxid, scope, op, action, ...decisions };
-  const whole = scope === "znode" ? "Restore this version?" : "Restore the earlier state?";
-  const [title, kept] = UNDOABLE[op] ?? [action ? "Undo this action?" : whole];
+  const [title, kept] = UNDOABLE[op] ?? [action ? "Undo this action?" : "Restore this version?"];
   // An error is part of the result: a plan is too expensive to be repeated unasked.
   const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
   const { data } = useLoad(`${JSON.stringify(parameters)} ${round}`, load);
@@ -222,22 +216,11 @@ function Restore({ path, zxid, scope: first, op: firstOp, action, offersParts, o
         ${kept && ` ${kept}`}
       </p>
       ${
-        scope !== "znode" &&
-        !op &&
-        !action &&
-        html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`
-      }
-      ${
         offersParts &&
         html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`
       }
       ${!data && html`<${Loading} />`}
-      ${
-        data?.error &&
-        html`
-          <${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>
-        `
-      }
+      <${Alert} error=${data?.error} tone="warning" title="There is no plan" />
       ${data?.plan && html`<${Plan} plan=${data} onDecide=${setDecisions} />`}
     <//>
   `;

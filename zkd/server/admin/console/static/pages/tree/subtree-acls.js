@@ -66,19 +66,14 @@ function Plan({ plan: { changed, unchanged, skipped, locked_out, gains, losses }
   `;
 }
 
-function Editor({ path, me, onDone, onClose }) {
+export function SubtreeAclEditor({ path, me, onChange, onClose }) {
   const base = useApi("acl", { path });
   const [mode, setMode] = useState("add");
   const [edited, setEdited] = useState({});
   const [planned, setPlanned] = useState(null);
   const [changed, setChanged] = useState(null);
-  const closed = useRef(false);
-  useLayoutEffect(
-    () => () => {
-      closed.current = true;
-    },
-    [],
-  );
+  const [work] = useState(() => new AbortController());
+  useLayoutEffect(() => () => work.abort(), []);
   const schemes = base.data?.schemes.filter((name) => mode !== "remove" || name !== "auth");
   const first = () =>
     mode === "replace" ? base.data.acl : [{ ...newEntry(me, schemes), ...(mode === "remove" && { perms: "cdrwa" }) }];
@@ -97,7 +92,7 @@ function Editor({ path, me, onDone, onClose }) {
   async function change() {
     try {
       setChanged(0);
-      for (let step = plan; !step.complete && !closed.current; ) {
+      for (let step = plan; !step.complete && !work.signal.aborted; ) {
         step = await send("POST", "subtree/acl", { path }, { ...edit, plan: step.plan, force: locksOut }, PATIENCE_MS);
         const more = step.changed;
         setChanged((last) => last + more);
@@ -107,7 +102,7 @@ function Editor({ path, me, onDone, onClose }) {
       throw error;
     } finally {
       setChanged(null);
-      onDone();
+      onChange();
     }
   }
 
@@ -130,13 +125,5 @@ function Editor({ path, me, onDone, onClose }) {
       <p><span class="mono"><${Text} value=${path} /></span> and all znodes below it.</p>
       <${Loaded} result=${base}>${form}<//>
     <//>
-  `;
-}
-
-export function EditSubtreeAcls({ path, me, onChange }) {
-  const [open, setOpen] = useState(false);
-  return html`
-    <button type="button" class="button" onClick=${() => setOpen(true)}>Edit subtree ACLs</button>
-    ${open && html`<${Editor} path=${path} me=${me} onDone=${onChange} onClose=${() => setOpen(false)} />`}
   `;
 }

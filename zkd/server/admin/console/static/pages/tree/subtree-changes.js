@@ -6,9 +6,9 @@ import { useScan } from "../../lib/load.js";
 import { link } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Badge } from "../../parts/layout.js";
-import { Empty, Loaded, More } from "../../parts/states.js";
-import { Message, Text } from "../../parts/text.js";
-import { Author, OPERATIONS } from "./history.js";
+import { Loaded } from "../../parts/states.js";
+import { Text } from "../../parts/text.js";
+import { Author, ChangeList, OPERATIONS } from "./history.js";
 import { useRestore } from "./restore.js";
 
 const FILTERS = [
@@ -85,26 +85,11 @@ export function SubtreeChanges({ path, me, onChange }) {
       (me.write_enabled
         ? "Sign in to undo changes."
         : "The console is read-only (console.write). To undo a change, run zkd undo on a server."),
-  ].filter(Boolean);
-  const list = (changes) => html`
-    ${
-      changes.length
-        ? html`
-          <ol class="changes runs">
-            ${changes.map((change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`)}
-          </ol>
-        `
-        : html`
-          <${Empty} icon="slow" title=${op ? "No deletions found" : "No changes found"}>
-            The history has none in this subtree that you may see${scan.more && " so far"}.
-          <//>
-        `
-    }
-    <${More} scan=${scan} title="Show older changes" />
-    ${
-      notes.length > 0 &&
-      html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Message} value=${text} /></p>`)}</div>`
-    }
+  ];
+  const item = (change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`;
+  const list = () => html`
+    <${ChangeList} scan=${scan} kind="runs" item=${item} title=${op ? "No deletions found" : "No changes found"}
+      none="The history has none in this subtree that you may see" notes=${notes} />
   `;
   return html`
     ${view}

@@ -7,7 +7,7 @@ import { useApi, useLoad } from "../../lib/load.js";
 import { nameOf } from "../../lib/paths.js";
 import { go } from "../../lib/router.js";
 import { Confirm } from "../../parts/dialog.js";
-import { Notice } from "../../parts/layout.js";
+import { Alert, Notice } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
 import { Message, Text, visible } from "../../parts/text.js";
 import { RepairAcl } from "./acl.js";
@@ -37,7 +37,7 @@ export function Some({ some, tone = "warning", title, children }) {
 function Planned({ result, children }) {
   const { error } = result;
   if (!error || error.temporary) return html`<${Loaded} result=${result}>${children}<//>`;
-  return html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`;
+  return html`<${Alert} error=${error} />`;
 }
 
 function Export({ path, onClose }) {
@@ -125,20 +125,15 @@ function Delete({ path, onDone, onDeleted, onClose }) {
   const result = useLoad(round, () => get("subtree/deletion", { path }));
   const [typed, setTyped] = useState("");
   const [deleted, setDeleted] = useState(0);
-  const closed = useRef(false);
-  useLayoutEffect(
-    () => () => {
-      closed.current = true;
-    },
-    [],
-  );
+  const [work] = useState(() => new AbortController());
+  useLayoutEffect(() => () => work.abort(), []);
   const plan = result.data;
   const wanted = visible(nameOf(path));
 
   async function remove() {
     try {
       for (let complete = false; !complete; ) {
-        if (closed.current) return;
+        if (work.signal.aborted) return;
         const step = await send("DELETE", "subtree", { path, zxid: plan.zxid });
         setDeleted((last) => last + step.deleted);
         complete = step.complete;
@@ -151,7 +146,7 @@ function Delete({ path, onDone, onDeleted, onClose }) {
     } finally {
       onDone();
     }
-    if (!closed.current) onDeleted();
+    if (!work.signal.aborted) onDeleted();
   }
 
   const summary = ({ znodes, bytes: size, ephemerals, sessions, forbidden, undo_obstacles }) =>
@@ -183,21 +178,13 @@ function Delete({ path, onDone, onDeleted, onClose }) {
   `;
 }
 
-/** The buttons for the subtree at `path`. `result` is the load of its znode. */
-export function SubtreeTools({ path, result: { data: znode, error }, me, onChange, onDeleted }) {
-  const [dialog, setDialog] = useState(null);
-  const open = (view, title, kind = "") => html`
-    <button type="button" class="button ${kind}" onClick=${() => setDialog({ view })}>${title}</button>
-  `;
+/** The buttons for the subtree at `path`. `result` is the load of its znode, and `open` makes a dialog's button. */
+export function SubtreeTools({ path, result: { data: znode, error }, me, open, onChange }) {
   const mayChange = me.may_write && znode && !/^\/(zookeeper(\/|$)|$)/.test(path);
   return html`
     ${znode && open(Export, "Export")}
     ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
     ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
     ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} me=${me} onChange=${onChange} />`}
-    ${
-      dialog &&
-      html`<${dialog.view} path=${path} onDone=${onChange} onDeleted=${onDeleted} onClose=${() => setDialog(null)} />`
-    }
   `;
 }

@@ -100,7 +100,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
         </div>
         <div class="actions">
           ${mayCreate && open(Create, "New child")}
-          <${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} onDeleted=${deleted} />
+          <${SubtreeTools} path=${path} result=${result} me=${me} open=${open} onChange=${changed} />
           ${mayDelete && open(Delete, "Delete", "risky")}
         </div>
       </div>
@@ -110,7 +110,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
       ${
         dialog &&
         html`
-          <${dialog.view} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted}
+          <${dialog.view} path=${path} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted}
             onClose=${() => setDialog(null)} />
         `
       }
