@@ -1,5 +1,7 @@
 """One process's end of the bus: its inbox, and its connections to the other inboxes."""
 
+from __future__ import annotations
+
 import contextlib
 import socket
 import threading

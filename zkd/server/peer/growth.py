@@ -4,6 +4,8 @@ The rules are in zkd/tree/room.py. In an ensemble, member/coordination/headroom.
 learners' reports.
 """
 
+from __future__ import annotations
+
 from time import monotonic
 from typing import Final
 

@@ -1,5 +1,7 @@
 """The peer process, which orders transactions, and the main loop of a standalone server."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from time import monotonic
 from typing import Any, Final

@@ -5,6 +5,8 @@ one file. Otherwise the ID says how its password is derived: from the key that t
 (`zkd/zab/sessions/keys.py`), or as in Apache ZooKeeper, where anybody can compute it.
 """
 
+from __future__ import annotations
+
 import hmac
 import time
 from pathlib import Path

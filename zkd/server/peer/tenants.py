@@ -4,6 +4,8 @@ A subtree's usage is measured when the tree is loaded, or when a configuration r
 subtree. A thread queries the tree file for this, without the GIL, so writes do not wait.
 """
 
+from __future__ import annotations
+
 import threading
 from collections.abc import Callable
 from time import monotonic

@@ -4,6 +4,8 @@ The changes of recent transactions are kept in memory, and everything else is re
 file. Once storage has written changes to that file, they are freed a few at a time.
 """
 
+from __future__ import annotations
+
 import gc
 from collections import deque
 from collections.abc import Mapping

@@ -10,6 +10,8 @@ COMMITTED, and orders new epochs, a truncation, or the installation of a snapsho
 answered when it and everything before it is durable.
 """
 
+from __future__ import annotations
+
 import os
 import sys
 from collections.abc import Iterator

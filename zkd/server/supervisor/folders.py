@@ -4,6 +4,8 @@ The socket directory can vanish, for example at a logout. The supervisor recreat
 necessary, and each process listens there again. Existing connections are not interrupted.
 """
 
+from __future__ import annotations
+
 import contextlib
 import fcntl
 import os

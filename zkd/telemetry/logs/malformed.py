@@ -1,5 +1,7 @@
 """Logs requests that fail for their form, of which the client learns only an error code."""
 
+from __future__ import annotations
+
 import re
 from typing import Final
 

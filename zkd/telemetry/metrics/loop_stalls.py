@@ -5,6 +5,8 @@ each process looks at its own loop. Every stall is counted, and `jvm.pause.monit
 logged. The timeline has the long ones in any case.
 """
 
+from __future__ import annotations
+
 from typing import Final
 
 from zkd.config import Config

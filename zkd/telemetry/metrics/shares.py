@@ -6,6 +6,8 @@ unseen requests only if it is frequent among the last picks. Otherwise they go t
 frequent subtree, or to no key.
 """
 
+from __future__ import annotations
+
 import re
 from collections import deque
 from collections.abc import Sequence

@@ -7,6 +7,8 @@ under load. A key that is never among the busiest of its slot is forgotten.
 Source: `RequestPathMetricsCollector.java`; its keys `pathStats.*` set how much is kept.
 """
 
+from __future__ import annotations
+
 from collections import Counter, deque
 from time import monotonic
 from typing import Final

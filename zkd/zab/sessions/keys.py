@@ -7,6 +7,8 @@
 A key never changes within an epoch. docs/development/zab.md, "The session key", has the argument.
 """
 
+from __future__ import annotations
+
 import json
 from collections.abc import Iterable
 from typing import Final

@@ -4,6 +4,8 @@ Nothing else follows from that: such a member still votes and gets transactions,
 could cost the quorum. Only the version in a member's own answer counts, and never its silence.
 """
 
+from __future__ import annotations
+
 from contextlib import suppress
 from functools import partial
 from typing import Final
