@@ -1,12 +1,13 @@
 """The core's view of the local log, and the rules for moving its positions.
 
-    acked <= logged <= received        delivered = min(committed, logged)
+    acked <= logged <= received        stored <= delivered <= committed <= received
 
 Each position is a zxid. The log up to `received` was handed to the disk, up to `logged` it is
 durable, up to `committed` it is never truncated, and up to `delivered` clients may see it.
 `committed` may be ahead of `logged`. Either a quorum does not need this disk, or the commit is an
-early one, which holds only once this disk has the transaction. Truncation lowers `received` and
-`logged`, but never below `committed`. Only a snapshot resets all four.
+early one, which holds only once this disk has the transaction. So `delivered` passes `logged` only
+with proof of a quorum, and readers of the files stop at `stored`. Truncation lowers `received` and
+`logged`, but never below `committed`. Only a snapshot resets all positions.
 """
 
 from __future__ import annotations
@@ -55,6 +56,11 @@ class Positions:
         self.committed = committed
         self.delivered = committed
 
+    @property
+    def stored(self) -> int:
+        """The last zxid that is both delivered and durable here."""
+        return min(self.delivered, self.logged)
+
     def receive(self, upto: int) -> None:
         assert upto > self.received, "rows go to the disk in order"
         self.received = upto
@@ -80,9 +86,10 @@ class Positions:
         """Move all positions to the zxid of a snapshot that replaces the log and the tree."""
         self.received = self.logged = self.committed = self.delivered = zxid
 
-    def deliver(self) -> bool:
-        """Advance `delivered` to the last zxid that is committed and durable; True if it moved."""
-        upto = min(self.committed, self.logged)
+    def deliver(self, proven: int = 0) -> bool:
+        """Advance `delivered` over the commits that are durable here, or that a quorum has logged,
+        which is known up to `proven`. True if it moved."""
+        upto = min(self.committed, max(self.logged, proven))
         if upto <= self.delivered:
             return False
         self.delivered = upto

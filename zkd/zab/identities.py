@@ -31,6 +31,7 @@ _ROLL_CALL: Final = "roll_call"
 _COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
 _EARLY_COMMITS: Final = "early_commits"
+_COMMIT_POINT: Final = "commit_point"
 _FOUNDS: Final = "founds"
 _EXTENT: Final = "extent"
 _REACHED: Final = "reached"
@@ -254,6 +255,7 @@ def statement(
     progress: DiskMarks | None = None,
     *,
     early_commits: bool = False,
+    commit_point: bool = False,
 ) -> bytes:
     """Encode a learner's identity for FOLLOWERINFO. It names the last committed zxid if the log
     ends in a later epoch. An old volume can let two leaders use that epoch, so a zxid of it in
@@ -265,6 +267,8 @@ def statement(
         fields[_ROLLED_BACK] = progress.rolled_back
     if early_commits:
         fields[_EARLY_COMMITS] = True
+    if commit_point:
+        fields[_COMMIT_POINT] = True
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
@@ -283,6 +287,11 @@ def read_rolled_back(stated: bytes) -> bool | None:
 def asks_for_early_commits(stated: bytes) -> bool:
     """Return whether a statement that `read_identity` has accepted asks for early commits."""
     return json.loads(stated).get(_EARLY_COMMITS) is True
+
+
+def asks_for_commit_point(stated: bytes) -> bool:
+    """Return whether a statement that `read_identity` has accepted asks for COMMITPOINT."""
+    return json.loads(stated).get(_COMMIT_POINT) is True
 
 
 def _positive(number: object) -> int:

@@ -1,6 +1,6 @@
 """The invariants of one server, which are checked after every step, also in production.
 
-    committed, logged <= received; delivered <= min(committed, logged)
+    committed, logged <= received; delivered <= committed
     current <= accepted; neither epoch decreases
     a learner acknowledges only durable proposals, and only after it has acknowledged NEWLEADER
     a leader commits only what it has proposed, and nothing before it serves
@@ -23,7 +23,8 @@ def check(state: PeerState, role: Leader | Learner | None, accepted: int, curren
     positions = state.positions
     assert positions.logged <= positions.received, "logged <= received"
     assert positions.committed <= positions.received, "committed <= received"
-    assert positions.delivered <= min(positions.committed, positions.logged), "delivered too far"
+    assert positions.delivered <= positions.committed, "delivered too far"
+    assert positions.delivered <= positions.logged or state.settings.delivers_ahead, "not logged"
     assert state.current <= state.accepted, "current epoch <= accepted epoch"
     assert state.accepted >= accepted, "the accepted epoch never goes back"
     assert state.current >= current, "the current epoch never goes back"

@@ -335,7 +335,8 @@ class Serving:
 
 @dataclass(init=False, slots=True)
 class Committed:
-    """The log up to this zxid is committed and durable here."""
+    """Clients may see the transactions up to this zxid. A quorum has logged them, but their
+    `Append` may still be under way here."""
 
     zxid: int
 

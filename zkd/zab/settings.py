@@ -72,6 +72,8 @@ class ZabSettings:
     """Use a second connection between leader and learner, on which no proposals delay pings."""
     early_commits: bool = False
     """Send and accept a COMMIT before the ack of a follower that forms a quorum with the leader."""
+    delivers_ahead: bool = False
+    """Deliver what a quorum has logged, without waiting for this server's disk."""
     heartbeat_timeout_ms: int = 0
     """The minimum silence after which another server is suspected to be dead; 0: no heartbeats."""
     observer_delay_ms: int = 0

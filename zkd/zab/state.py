@@ -335,15 +335,17 @@ class PeerState:
     # ---- commits
 
     def commit(self, upto: int) -> None:
+        """Commit and deliver the log up to `upto`, which a quorum has logged."""
         self.positions.commit(upto)
-        self.deliver()
+        self.deliver(upto)
 
     def mark(self, zxid: int, at_ms: int) -> None:
         """Record that `zxid` was the leader's last commit at `at_ms`, to track the data's age."""
         self.freshness.mark(0 if is_new_epoch(zxid) else zxid, at_ms, self.positions.delivered)
 
-    def deliver(self) -> None:
-        if self.positions.deliver():
+    def deliver(self, proven: int = 0) -> None:
+        """Emit `Committed` for what clients may see now. A quorum has logged up to `proven`."""
+        if self.positions.deliver(proven if self.settings.delivers_ahead else 0):
             self.out.append(outputs.Committed(self.positions.delivered))
 
 

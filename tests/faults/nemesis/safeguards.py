@@ -100,13 +100,8 @@ SAFEGUARDS = {
         (
             Substitution(
                 "zkd/zab/learning/following.py",
-                "            state.positions.commit(committed)\n",
-                "            state.positions.commit(committed)\n"
-                "            state.positions.delivered = committed\n"
-                "            state.out.append(outputs.Committed(committed))\n",
-            ),
-            Substitution(
-                "zkd/zab/invariants.py", "min(positions.committed, positions.logged)", "1 << 63"
+                "self.deliver(0 if self._early_commits else committed)\n",
+                "self.deliver(committed)\n",
             ),
         ),
     ),

@@ -112,6 +112,7 @@ OF_THE_SIMULATION = {
     *("resume without a barrier", "resume without a presence check"),
     *("resume without a revalidation", "go on behind a lost request", "spare no session"),
     *("take any mark for delivered", "reply for the whole lease"),
+    *("take an early commit for a real one", "send no commit point"),
     *("commit early before the leaders sync", "commit early without a quorum"),
     *("deliver an early commit before sync", "forget early commits"),
     "take an empty log for all that was delivered",

@@ -490,7 +490,7 @@ def _commit_early_before_the_leaders_sync() -> list[Patch]:
 
 def _deliver_an_early_commit_before_sync() -> list[Patch]:
     """The follower's clients get the transactions that are on their way to its disk."""
-    take, deliver = Following.take, Node._deliver
+    take = Following.take
 
     def taking(self: Following, txns: list[Txn], committed: int) -> None:
         take(self, txns, committed)
@@ -499,14 +499,23 @@ def _deliver_an_early_commit_before_sync() -> list[Patch]:
             positions.delivered = positions.committed
             self._state.out.append(o.Committed(positions.committed))
 
-    def delivering(self: Node, zxid: int) -> None:
-        appends = [one.what for one in self._orders if isinstance(one.what, o.Append)]
-        rows = self.disk.above(self.delivered, zxid)
-        rows += [txn for one in appends for txn in one.txns if self.delivered < txn[0] <= zxid]
-        with mock.patch.object(self.disk, "above", return_value=rows):
-            deliver(self, zxid)
+    return [(Following, "take", taking)]
 
-    return [(Following, "take", taking), (Node, "_deliver", delivering)]
+
+def _take_an_early_commit_for_a_real_one() -> list[Patch]:
+    """The leader names each early commit in a COMMITPOINT, if the follower lags."""
+    commit_early = Broadcast.commit_early
+
+    def committing(self: Broadcast) -> None:
+        commit_early(self)
+        for handler in self._learners.forwarding(observers=False):
+            handler.prove_commit(self._early.get(handler.sid, 0))
+
+    return [(Broadcast, "commit_early", committing)]
+
+
+def _send_no_commit_point() -> list[Patch]:
+    return [(LearnerHandler, "prove_commit", lambda self, committed: None)]
 
 
 def _commit_early_without_a_quorum() -> list[Patch]:
@@ -601,6 +610,8 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _read_from_an_older_snapshot,
         _commit_early_before_the_leaders_sync,
         _deliver_an_early_commit_before_sync,
+        _take_an_early_commit_for_a_real_one,
+        _send_no_commit_point,
         _commit_early_without_a_quorum,
         _forget_early_commits,
         _take_an_empty_log_for_all_that_was_delivered,

@@ -53,10 +53,14 @@ EARLY = 200_000
 lives begin with three voters. They are short, and in half of them connections outlast a role."""
 STRANGERS = 1_000_000
 """From this seed on those lives also have wiped majorities, and foreign volumes without an ID."""
+LIMPING = 2_000_000
+"""From this seed on some servers or all deliver ahead of their disks, and most lives have a disk
+that stays slow. They are otherwise like those from EARLY or from STRANGERS on."""
 
 BOUNDS = (0, RECONFIGURED, EDITED, FLUSHED, OPERATED, RESUMED, BEATING, RELAYED, STALE, MARKED)
 RANGES = [
-    range(first, end) for first, end in itertools.pairwise((*BOUNDS, EARLY, STRANGERS, 2 * 10**6))
+    range(first, end)
+    for first, end in itertools.pairwise((*BOUNDS, EARLY, STRANGERS, LIMPING, 3 * 10**6))
 ]
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
@@ -144,6 +148,7 @@ class Plan:
     lose_ack: int = 0
     wipe_majority: int = 0
     unnamed: int = 0  # a foreign volume without an ID
+    delivering_ahead: tuple[bool, ...] = ()  # whether each server in turn delivers before its disk
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -171,6 +176,8 @@ class Plan:
         group.marking = set(itertools.compress(group.nodes, itertools.cycle(self.marking)))
         early = itertools.cycle(self.committing_early)
         group.committing_early = set(itertools.compress(group.nodes, early))
+        ahead = itertools.cycle(self.delivering_ahead)
+        group.delivering_ahead = set(itertools.compress(group.nodes, ahead))
         timeouts = zip(group.nodes, itertools.cycle(self.beating))
         group.beating = {sid: timeout_ms for sid, timeout_ms in timeouts if timeout_ms}
         group.snapshot_ms = self.snapshot_ms
@@ -217,6 +224,8 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    if seed >= LIMPING:
+        return _with_limping_members(seed)
     if seed >= STRANGERS:
         return _with_strangers(seed)
     if seed >= EARLY:
@@ -238,8 +247,8 @@ def plan(seed: int) -> Plan:
 
 def sample(count: int, key: str) -> list[int]:
     """Return seeds from each range in turn. The key, such as a commit, determines them. The last
-    two ranges have three turns each, because only their servers have all that a real server has."""
-    rng, turns = random.Random(key), itertools.cycle(RANGES + 2 * RANGES[-2:])
+    range has five turns, because only its servers have all that a real server has."""
+    rng, turns = random.Random(key), itertools.cycle(RANGES + 4 * RANGES[-1:])
     return [rng.choice(seeds) for seeds in itertools.islice(turns, count)]
 
 
@@ -247,6 +256,20 @@ def seeds_with(trial: str, count: int) -> list[int]:
     """The first seeds from STALE on that end with this trial."""
     seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
     return list(itertools.islice(seeds, count))
+
+
+def _with_limping_members(seed: int) -> Plan:
+    dice = random.Random(f"limping members {seed}")
+    like = dice.randrange(EARLY, STRANGERS) if seed % 3 else dice.randrange(STRANGERS, LIMPING)
+    the_plan = dataclasses.replace(plan(like), seed=seed)
+    if dice.random() < 0.7:
+        slow_ms = dice.choice((100, 200, 400))
+        the_plan = dataclasses.replace(the_plan, slow_disks=1, slow_disk_ms=slow_ms)
+    ahead = tuple(bool(seed % 4) or dice.random() < 0.6 for _ in range(7))
+    has_trial = all(ahead) and not the_plan.oracle and dice.random() < 0.3
+    return dataclasses.replace(
+        the_plan, delivering_ahead=ahead, trial="slow_disk" if has_trial else ""
+    )
 
 
 def _with_strangers(seed: int) -> Plan:

@@ -15,7 +15,15 @@ from dataclasses import dataclass
 import pytest
 
 from tests.faults.simulation.mutations import MUTATIONS, mutated, recorded_lives
-from tests.faults.simulation.plan import EARLY, EDITED, MARKED, RELAYED, STRANGERS, seeds_with
+from tests.faults.simulation.plan import (
+    EARLY,
+    EDITED,
+    LIMPING,
+    MARKED,
+    RELAYED,
+    STRANGERS,
+    seeds_with,
+)
 from tests.faults.simulation.run import Result, run
 from tests.faults.simulation.volumes import ONE_HISTORY
 
@@ -46,6 +54,7 @@ EDITING = range(EDITED, EDITED + 20)
 MARKING = range(MARKED, MARKED + 100)
 AHEAD = range(EARLY, EARLY + 20)
 STRANGE = range(STRANGERS, STRANGERS + 50)
+SLOW = range(LIMPING, LIMPING + 60)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -115,6 +124,8 @@ CASES = [
     case("commit early without a quorum", "future", seeds=AHEAD),
     case("forget early commits", "history", "rejoins", seeds=AHEAD),
     case("take an empty log for all that was delivered", "rejoins", seeds=(200017, 200049)),
+    case("take an early commit for a real one", "future", seeds=SLOW),
+    case("send no commit point", "slow disk", seeds=SLOW),
 ]
 
 

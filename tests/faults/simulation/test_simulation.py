@@ -16,6 +16,7 @@ from tests.faults.simulation.plan import (
     EDITED,
     FLUSHED,
     GENTLE,
+    LIMPING,
     MARKED,
     OPERATED,
     RECONFIGURED,
@@ -222,6 +223,13 @@ def test_followers_may_be_ahead_of_their_leader() -> None:
     assert {one.plan.seed: one.failure for one in results if one.failure} == {}
     for what in ("first deliveries by followers", "followers ahead of the leader"):
         assert any(one.counts[what] for one in results)
+
+
+def test_servers_may_be_ahead_of_their_disks() -> None:
+    results = [run(seed) for seed in range(LIMPING, LIMPING + 20)]
+    assert {one.plan.seed: one.failure for one in results if one.failure} == {}
+    for role in ("LEADING", "FOLLOWING", "OBSERVING"):
+        assert any(one.counts[f"delivered ahead of the disk:{role}"] for one in results)
 
 
 def test_the_plans_are_of_every_kind() -> None:

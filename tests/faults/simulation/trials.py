@@ -2,6 +2,7 @@
 
     stalled disk  a server whose disk hangs stops serving within `STEP_BACK_MS`, and the others
                   commit a write without it
+    slow disk     a server delivers a write long before its slow disk has it, and keeps its role
     heartbeats    the session of a living client does not expire because a link is saturated;
                   at an observer with a side connection the client also keeps its connection
     silence       with heartbeats, the voters leave a frozen leader well before syncLimit, and a
@@ -27,6 +28,8 @@ from zkd.zab.learning.learner import Learner
 STEP_BACK_MS = 3000
 """Three times syncLimit."""
 GO_ON_MS = 10_000
+SLOW_DISK_MS = 400
+"""Less than half of syncLimit, and more than a write takes through an observer master."""
 SATURATED_MS = 3000
 TXN_MS = 200
 EARLY_MS = 700
@@ -78,6 +81,29 @@ def _release(group: Group, holders: Sequence[Holder]) -> None:
     for holder in holders:
         holder.active = False
         holder.restart()
+
+
+def slow_disk(group: Group) -> None:
+    node = _victim(group)
+    if node is None:
+        return
+    role, peer = node.role.name, node.peer
+    assert peer is not None
+    before = peer.role
+    group.count(f"trials:slow disk, {role}")
+    group.log(node.sid, "has a slow disk", None)
+    node.slow_ms = SLOW_DISK_MS
+    for number in range(4):
+        body = b"slow %d" % number
+
+        def delivered(body: bytes = body) -> bool:
+            return any(one == body for _, one in node.applied[-20:])
+
+        group.write(body)
+        what = f"server {node.sid} ({role}) has waited for its disk"
+        group.checks.demand(group.run(SLOW_DISK_MS - 1, delivered), "slow disk", what)
+    node.slow_ms = 0
+    group.checks.demand(peer.role is before, "slow disk", f"server {node.sid} ({role}) has left")
 
 
 def stalled_disk(group: Group) -> None:

@@ -125,6 +125,8 @@ class Group:
         """The servers that keep the marks of the voters' disks, while they know identities."""
         self.committing_early: set[int] = set()
         """The servers that send and accept early commits, while they know identities."""
+        self.delivering_ahead: set[int] = set()
+        """The servers that deliver what a quorum has logged, without waiting for their disks."""
         self.beating: dict[int, int] = {}
         """The servers that use heartbeats and short elections from their next start on, each with
         its least timeout. The others behave as earlier releases do."""

@@ -138,6 +138,8 @@ class Node:
         settings = group.settings
         if self.sid in group.committing_early:
             settings = replace(settings, early_commits=True)
+        if self.sid in group.delivering_ahead:
+            settings = replace(settings, delivers_ahead=True)
         if self.sid in group.by_master:
             settings = replace(settings, behind_master=True)
         if self.sid in group.beating:
@@ -373,7 +375,7 @@ class Node:
         self.group.halted(self, output)
         self.group.count("halts")
         self.group.log(self.sid, "halts", output.reason)
-        self.disk.flush(self.delivered)
+        self.disk.flush(min(self.delivered, self.disk.end()))
         self.crash()
         life = self.life
         self.group.after(5, lambda: self.start(trusted=False) if life == self.life else None)
@@ -519,18 +521,22 @@ class Node:
         return self.group.random.choice(masters) if masters else None
 
     def _deliver(self, zxid: int) -> None:
-        before = len(self.applied)
+        assert self.peer is not None
+        before, group = len(self.applied), self.group
         rows = self.disk.above(self.delivered, zxid)
+        if zxid > self.disk.end():
+            group.count(f"delivered ahead of the disk:{self.role.name}")
+            appends = [one.what for one in self._orders if isinstance(one.what, o.Append)]
+            rows += [txn for one in appends for txn in one.txns if self.delivered < txn[0] <= zxid]
         self.applied += rows
         self.delivered = zxid
-        group = self.group
         group.guarantees.delivered(self, rows)
         group.checks.delivered(self, before)
         self.front.applied(rows)
         chance = group.random.random()
         if chance < group.flush_chance:
-            life = self.life
-            group.after(0, lambda: self._flush(life, zxid, purge=chance < group.purge_chance))
+            life, stored = self.life, min(zxid, self.peer.state.positions.logged)
+            group.after(0, lambda: self._flush(life, stored, purge=chance < group.purge_chance))
 
     def _flush(self, life: int, zxid: int, *, purge: bool) -> None:
         """The tree on disk goes on to what was delivered."""

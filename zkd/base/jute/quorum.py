@@ -70,6 +70,7 @@ class Kind:
     MARKS: Final = 0x7A60
     SESSION_KEY: Final = 0x7A70
     KEY_HOLDERS: Final = 0x7A71
+    COMMIT_POINT: Final = 0x7A80
 
 
 NAMES: Final[dict[int, str]] = {

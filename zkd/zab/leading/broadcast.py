@@ -4,7 +4,8 @@ A zxid is committed when it is durable at a quorum of every configuration; the l
 counts as an ack. A proposal stays in memory until it is committed and durable here.
 
 A follower that forms a quorum with the leader gets its COMMIT *early*, as soon as the proposal is
-durable here. It delivers only what it has logged, so its own disk completes the quorum.
+durable here. It delivers that only when it has logged it, so its own disk completes the quorum. If
+that disk is slow, COMMITPOINT shows the follower what a quorum has logged without it.
 
 A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
 followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
@@ -160,7 +161,10 @@ class Broadcast:
         self.deliver()
 
     def _send_commits(self, last: int) -> None:
-        self._send_missing_commits(self._learners.forwarding(observers=False), last)
+        followers = self._learners.forwarding(observers=False)
+        self._send_missing_commits(followers, last)
+        for handler in followers:
+            handler.prove_commit(last)
         first, self.committed = self.committed + 1, last
         observers = self._learners.forwarding(observers=True)
         if observers:
@@ -202,11 +206,11 @@ class Broadcast:
     def deliver(self) -> None:
         """Emit `Committed` for what is committed and durable here, and answer waiting syncs."""
         self._state.deliver()
-        delivered, bodies = self._state.positions.delivered, self.bodies
-        if delivered >= self.proposed:
+        stored, bodies = self._state.positions.stored, self.bodies
+        if stored >= self.proposed:
             bodies.clear()
         else:
-            for zxid in range(self.proposed - len(bodies) + 1, delivered + 1):
+            for zxid in range(self.proposed - len(bodies) + 1, stored + 1):
                 del bodies[zxid]
         if self.syncs:
             self._answer_syncs()
@@ -367,6 +371,8 @@ class Broadcast:
     def tick_pings(self) -> None:
         """Send PING and the last commit twice per tickTime; record when a quorum was heard."""
         state, now_ms = self._state, self._state.now_ms
+        for handler in self._learners.forwarding(observers=False):
+            handler.prove_commit(self.committed)  # its acks may have begun to lag since the commit
         heard_ms = self.quorum_heard_ms()
         if heard_ms + state.settings.sync_ms >= now_ms:
             state.mark(0, heard_ms)

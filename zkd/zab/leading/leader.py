@@ -458,7 +458,7 @@ class Leader:
     def _readable_end(self) -> int:
         """The last zxid that may be read from the log to synchronize a learner."""
         serves = self.phase is LeaderPhase.BROADCAST
-        return self.state.positions.delivered if serves else self.history_end
+        return self.state.positions.stored if serves else self.history_end
 
     def _synchronize(self, handler: LearnerHandler) -> None:
         broadcast = self.broadcast

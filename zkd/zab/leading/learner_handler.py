@@ -24,6 +24,7 @@ from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
 from zkd.zab.identities import (
     NO_SHARED_ZXID,
+    asks_for_commit_point,
     asks_for_early_commits,
     read_committed,
     read_identity,
@@ -36,6 +37,10 @@ from zkd.zab.progress import position
 from zkd.zab.sessions.keys import key_packet, read_stated
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of, text
+
+ACK_LAG_MS: Final = 20
+"""A follower whose acks take longer gets COMMITPOINT. A healthy disk syncs in a few milliseconds,
+and a packet with each commit would cost more than that wait."""
 
 
 class HandlerPhase(enum.Enum):
@@ -104,6 +109,8 @@ class LearnerHandler:
         """The learner's last committed zxid, if it has stated one."""
         self.takes_early_commits = False
         """Both servers allow a COMMIT before the learner's ack (`broadcast.py`)."""
+        self._takes_commit_point = False
+        """The learner has asked for COMMITPOINT, and this server sends it."""
 
         # Synchronization.
         self.sync: int | None = None
@@ -124,6 +131,10 @@ class LearnerHandler:
         self.pings: deque[PendingPing] = deque()
         self.oldest: TimedProposal | None = None
         self._newest: TimedProposal | None = None
+        self._ack_ms = 0
+        """How long the last timed proposal has waited for its ack."""
+        self._commit_point = 0
+        """The zxid in the last COMMITPOINT."""
 
         # The side connection (`learners.py`).
         self.side: int | None = None
@@ -182,6 +193,8 @@ class LearnerHandler:
             self.rolled_back = self._state.progress is not None and read_rolled_back(stated)
             allowed = self._state.settings.early_commits
             self.takes_early_commits = allowed and asks_for_early_commits(stated)
+            allowed = self._state.settings.delivers_ahead
+            self._takes_commit_point = allowed and asks_for_commit_point(stated)
             self.check_identity(sid, named=named)
 
     def check_identity(self, sid: int, *, named: bool) -> None:
@@ -350,8 +363,20 @@ class LearnerHandler:
             raise PeerFault(f"ACK of {text(zxid)} after the ACK of {text(self.acked)}")
         self.acked = zxid
         if self.oldest is not None and zxid >= self.oldest.zxid:
+            self._ack_ms = self._state.now_ms - self.oldest.sent_ms
             newest, self._newest = self._newest, None
             self.oldest = None if newest is None or zxid >= newest.zxid else newest
+
+    def prove_commit(self, committed: int) -> None:
+        """Send COMMITPOINT if the follower's acks lag, so that it need not wait for its disk. A
+        quorum has logged up to `committed`, and the COMMITs are sent."""
+        oldest = self.oldest
+        if oldest is None or committed <= max(self.acked, self._commit_point):
+            return
+        lags = max(self._ack_ms, self._state.now_ms - oldest.sent_ms) > ACK_LAG_MS
+        if lags and self._takes_commit_point and self.phase is HandlerPhase.LIVE:
+            self._commit_point = committed
+            self.send((Kind.COMMIT_POINT, committed, None, None))
 
     def durable(self) -> int:
         """The last zxid that a serving follower is known to have logged. Apache ZooKeeper 3.8.0

@@ -1,8 +1,8 @@
 """An observer master: a follower, or a region's relay, that acts as the leader of observers.
 
 It synchronizes an observer from its own log and tree, and then sends an INFORM for each transaction
-that is committed and durable here. It forwards the observers' requests and session touches as its
-own, and passes on commits and the answers to syncs in the leader's order.
+that is delivered here. It forwards the observers' requests and session touches as its own, and
+passes on commits and the answers to syncs in the leader's order.
 
 An observer from a faster follower may be ahead within the epoch. All its transactions are
 committed, so it waits until this server has caught up, where Apache ZooKeeper would send TRUNC.
@@ -12,6 +12,7 @@ Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10 and region
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
@@ -33,10 +34,12 @@ from zkd.base.jute.quorum import (
     revalidated,
 )
 from zkd.zab.faults import DriverFault, PeerFault
-from zkd.zab.inputs import Txn
+from zkd.zab.history import LoggedHistory
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.key_holders import key_holders
 from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
 from zkd.zab.leading.learners import Learners
+from zkd.zab.leading.synchronize import WithBodies
 from zkd.zab.learning.reports import SessionReports, Upstream
 from zkd.zab.outputs import Moved, SendInforms, SendPackets
 from zkd.zab.state import PeerState
@@ -108,10 +111,12 @@ class ObserverMaster:
         self._revalidating: dict[int, list[int]] = {}
         """By session: the connections, or HERE, whose REVALIDATE the leader has not answered."""
 
-        self._informed = state.positions.delivered
+        self._informed = state.positions.stored
         """The last zxid that the observers were sent."""
         self._bodies: dict[int, bytes] = {}
         """The proposals that are not yet sent to the observers, by zxid."""
+        self._unlogged: deque[Txn] = deque()
+        """The transactions that the observers were sent, and that are not durable here yet."""
         self._activations: dict[int, int] = {}
         """The leader named by each committed reconfig that is not yet sent to the observers."""
 
@@ -136,7 +141,7 @@ class ObserverMaster:
         self._activations[zxid] = leader
 
     def delivered(self) -> None:
-        """Send the observers the transactions that are now committed and durable here."""
+        """Send the observers the transactions that are now delivered here."""
         self._inform_upto(self._state.positions.delivered)
         self._admit_waiting()
 
@@ -149,6 +154,11 @@ class ObserverMaster:
                 break
             txns.append((zxid, bodies.pop(zxid)))
         self._informed = max(self._informed, upto)
+        unlogged, logged = self._unlogged, self._state.positions.logged
+        if upto > logged:
+            unlogged.extend(txns)
+        while unlogged and unlogged[0][TXN_ZXID] <= logged:
+            unlogged.popleft()
         if self.owners.known:
             self.owners.forget_closed(txns)
         conns = [handler.conn for handler in self.handlers.values() if handler.phase in FORWARDING]
@@ -328,7 +338,7 @@ class ObserverMaster:
         processed = max(end, start_of(epoch))
         if handler.last_zxid > processed and epoch_of(handler.last_zxid) == epoch:
             return
-        decision = handler.choose_sync(self._state.history, end, processed)
+        decision = handler.choose_sync(self._history(), end, processed)
         if handler.relayed and self.learners.is_throttled(decision.transfer):
             return  # if refused, it would fetch the data from the leader
         self.learners.check_throttle(decision.transfer)
@@ -346,14 +356,24 @@ class ObserverMaster:
     def snapshot_started(self, conn: int, zxid: int) -> None:
         if conn not in self.handlers:
             return
-        if zxid > self._informed:
+        if zxid > self._readable_end():
             raise DriverFault(f"the snapshot is at {text(zxid)}, which is not delivered")
         self._finish_sync(self.handlers[conn], zxid)
 
     def _finish_sync(self, handler: LearnerHandler, after: int) -> None:
-        handler.send_history(after, self._informed)
-        handler.send_new_leader(self._epoch, self._state.history)
+        unlogged = [one for one in self._unlogged if one[TXN_ZXID] > after]
+        handler.send_history(after, self._readable_end(), unlogged)
+        handler.send_new_leader(self._epoch, self._history())
         self._announce_holders()
+
+    def _readable_end(self) -> int:
+        """The last zxid that may be read from the log to synchronize an observer."""
+        return min(self._informed, self._state.positions.logged)
+
+    def _history(self) -> LoggedHistory:
+        """The log, continued by what the observers were sent ahead of the disk."""
+        history = self._state.history
+        return WithBodies(history, dict(self._unlogged)) if self._unlogged else history
 
     # ---- time
 

@@ -48,20 +48,23 @@ class Following:
         observer: bool,
         via_relay: bool,
         began_ms: int,
+        early_commits: bool,
     ) -> None:
-        """`offer`: the leader's token with which to open a second connection, for pings."""
+        """`offer`: the leader's token with which to open a second connection, for pings.
+        `early_commits`: a COMMIT of this leader may be early, and so proves no quorum."""
         self._state = state
         self._leader = leader
         self._epoch = epoch
         self._observer = observer
         self._via_relay = via_relay
+        self._early_commits = early_commits
         self.upstream = upstream
         self.reports = SessionReports(state, upstream, offer, observer=observer)
         self.master: ObserverMaster | None = None
         self.acked = acked
         """The last zxid that is acknowledged, or that needs no ack."""
         self._answered: deque[ForwardedSync] = deque()
-        """The sync() calls that the leader has answered, and that wait for this server's disk."""
+        """The sync() calls that the leader has answered, and whose commits are not delivered."""
         self._probe: SuccessorProbe | None = None
 
         self.heartbeats: Heartbeats | None = None
@@ -78,10 +81,10 @@ class Following:
             state.mark(state.positions.committed, state.now_ms)
 
     def serve_observers(self, proposals: list[Txn], *, relay: bool) -> None:
-        """Become an observer master. `proposals` must include all that are not yet applied."""
+        """Become an observer master. `proposals` must include all that are not yet stored."""
         state = self._state
         self.master = ObserverMaster(state, self._epoch, self.upstream, self.reports, relay=relay)
-        self.master.proposed([t for t in proposals if t[TXN_ZXID] > state.positions.delivered])
+        self.master.proposed([t for t in proposals if t[TXN_ZXID] > state.positions.stored])
 
     def end(self, reason: str) -> None:
         """Disconnect the observers, because the role has ended."""
@@ -101,7 +104,7 @@ class Following:
                 self.master.proposed(txns)
         if committed > state.positions.committed:
             state.positions.commit(committed)
-            self.deliver()
+            self.deliver(0 if self._early_commits else committed)
 
     def acknowledge(self) -> None:
         """Acknowledge the proposals that have become durable."""
@@ -110,9 +113,9 @@ class Following:
             self._state.out.append(outputs.SendAcks(self.upstream.conn, self.acked + 1, logged))
             self.acked = logged
 
-    def deliver(self) -> None:
-        """Emit `Committed` for what is committed and durable here, and answer waiting syncs."""
-        self._state.deliver()
+    def deliver(self, proven: int = 0) -> None:
+        """Emit `Committed`, and answer waiting syncs. A quorum has logged up to `proven`."""
+        self._state.deliver(proven)
         self._answer_syncs()
         if self.master is not None:
             self.master.delivered()
@@ -145,6 +148,8 @@ class Following:
             if not self._via_relay and self.reports.side is None:
                 state.mark(state.positions.committed, state.now_ms - self.reports.behind_ms())
                 self.pass_on_mark()
+        elif kind == Kind.COMMIT_POINT:
+            self.deliver(zxid)
         elif kind == Kind.MOVED:
             state.out.append(outputs.Moved(*read_moved(data)))
         elif kind == Kind.REVALIDATE:

@@ -253,7 +253,8 @@ class Learner:
                 state.positions.committed,
                 state.last_zxid,
                 state.progress,
-                early_commits=state.settings.early_commits and not self.observer,
+                early_commits=self._asks_for_early_commits(),
+                commit_point=self._asks_for_early_commits() and state.settings.delivers_ahead,
             )
         identity = keys.with_key(identity, state.session_key, observer=self.observer)
         version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
@@ -261,6 +262,9 @@ class Learner:
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
         self._send((kind, start_of(state.highest_epoch), info, None))
         self._enter(LearnerPhase.DISCOVERY)
+
+    def _asks_for_early_commits(self) -> bool:
+        return self.state.settings.early_commits and not self.observer
 
     def _leader_info(self, epoch: int) -> None:
         state = self.state
@@ -360,6 +364,7 @@ class Learner:
             observer=self.observer,
             via_relay=via_relay,
             began_ms=self._began_ms,
+            early_commits=self._asks_for_early_commits() and self.catch_up.identified,
         )
         if self.neighbors is not None:
             self.neighbors.serves(self.epoch)
