@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness.ensemble import Ensemble
 from tests.harness.errors import assert_error, assert_facts, assert_fails, raises
+from tests.harness.servers import free_port
 from zkd.cli import doctor
 from zkd.config import holder
 from zkd.ops.client.profile import read_profile
@@ -197,6 +198,23 @@ def test_a_backup_is_read_beside_a_server_without_a_statement(
     assert_facts(text, "CONFIG")
 
 
+@pytest.fixture
+def beside_a_trial(tmp_path, monkeypatch) -> None:
+    """The current directory has the data that `make run` leaves."""
+    monkeypatch.chdir(tmp_path)
+    with Server({"dataDir": tmp_path / "zkd-data"}):
+        pass
+
+
+@pytest.mark.usefixtures("beside_a_trial")
+def test_a_profile_of_another_host_does_not_mean_the_data_here(run_zkd, tmp_path) -> None:
+    (tmp_path / "operator").write_text("servers=192.0.2.1:2181")
+    assert_fails(run_zkd("history", "/", "--profile", "operator"), "config_required")
+    (tmp_path / "operator").write_text(f"servers=localhost:{free_port()}")
+    assert run_zkd("history", "/", "--profile", "operator")[0] == 0
+
+
+@pytest.mark.usefixtures("beside_a_trial")
 def test_a_profile_with_several_local_servers_needs_a_choice(server, run_zkd, tmp_path) -> None:
     with Server() as other:
         (tmp_path / "operator").write_text(f"servers={server.hosts},{other.hosts}")

@@ -209,7 +209,7 @@ class Target(Access):
         """The server's CONFIG, if it has one, and the directories that override the CONFIG. Unlike
         `files`, this also works if the configuration cannot be loaded."""
         file, directories = self.source_if_any
-        if self._profile.servers and not (file or directories or _has_data_here()):
+        if self._profile.servers and not (file or directories or self._is_profile_here()):
             if self._sockets_in_profile():
                 _directories_at(self.sockets)  # raises why the servers here lead to no files
             raise OperatorError(
@@ -253,6 +253,16 @@ class Target(Access):
             )
         return file
 
+    def _is_profile_here(self) -> bool:
+        """Whether ./zkd-data is the data of the profile's server. If no server of the profile runs
+        on this host, an address of this host is taken for that server."""
+        if not _has_data_here():
+            return False
+        if sockets := self._sockets_in_profile():
+            here = configuration.load(None, {}).data_dir
+            return len(sockets) == 1 and holder.holds(sockets.pop(), here)
+        return any(listeners.is_this_host(addresses.address_of(one)[0]) for one in self.addresses)
+
     def _default_source(self) -> tuple[Path | None, Mapping[str, str]]:
         profile, service = self._profile, _service_config()
         if profile.config is not None or profile.servers is None:
@@ -260,12 +270,8 @@ class Target(Access):
         if service is not None and _is_among(service, profile.servers):
             return service, {}
         if len(directory := self._sockets_in_profile()) == 1:
-            sockets = directory.pop()
-            is_here = _has_data_here() and holder.holds(
-                sockets, configuration.load(None, {}).data_dir
-            )
             with suppress(OperatorError):  # `source` reports it, if the command needs a server
-                return None, {} if is_here else _directories_at(sockets)
+                return None, {} if self._is_profile_here() else _directories_at(directory.pop())
         if service is not None:
             raise OperatorError(
                 f"the profile does not list the server of {service}",
