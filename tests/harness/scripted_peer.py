@@ -281,10 +281,10 @@ class Member:
     def role_over(self, writes: int = REFUSE) -> None:
         self.send(FRONTEND, GrantMessage(self.incarnation, NO_GRANT, writes))
 
-    def follow(self, epoch: int, committed: int = 0) -> None:
-        """Begin a role whose connections can outlast it."""
+    def follow(self, epoch: int, committed: int = 0, pending: Sequence[Txn] = ()) -> None:
+        """Begin a role whose connections can outlast it. `pending` is committed, and not logged."""
         self.send(FRONTEND, TermMessage(epoch, epoch, False, False, committed))
-        self.begin(committed)
+        self.begin(pending[-1][0] if pending else committed, pending)
 
     def request(self, op: int) -> tuple[int, int, int, Any]:
         """The next request of this kind: connection, xid, op, payload."""

@@ -57,7 +57,8 @@ file can shrink. A larger log is purged first, and a larger tree is converted at
 
 IN_PROGRESS: Final = Bound(32, 64 * MIB)
 """The transactions on their way into the log. A learner stops reading from its leader. A leader
-also counts them until their commit, and lets the requests of learners wait."""
+also counts them until their commit, and lets the requests of learners wait. While it answers ahead
+of its log, the writes of its own clients wait too."""
 FORWARDED: Final = Bound(8, 1024 * MIB)
 """The requests of learners that wait in the leader. The learner with the most is disconnected."""
 UNCOMMITTED: Final = Bound(8, 2000 * MIB)

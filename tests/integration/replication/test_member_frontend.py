@@ -201,6 +201,26 @@ def test_a_client_that_may_have_given_up_is_not_taken_into_the_next_role(member:
     present.drop()
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_what_was_applied_ahead_of_the_log_stays_unless_the_next_history_lacks_it(
+    member: Member, tree: Tree, is_lost: bool
+) -> None:
+    ahead = [tree.create("/ahead")]
+    member.follow(0, pending=ahead)
+    client, _ = local_client(member, SESSION, 60_000)
+    assert ask(client, 1, wire.EXISTS, wire.watched("/ahead"))[2] == 0
+    member.role_over(HOLD)
+    member.follow(1, pending=[] if is_lost else ahead)
+    if is_lost:
+        assert closed(client)
+        client, _ = local_client(member, SESSION, 60_000)
+    else:
+        member.expect(ResumeMessage)
+    found = ask(client, 2, wire.EXISTS, wire.watched("/ahead"))
+    assert found[1:] == ((0, Err.NO_NODE) if is_lost else (1, 0))
+    client.drop()
+
+
 def test_a_client_whose_write_waits_hears_from_the_server(member: Member) -> None:
     """First without a ping of its own, as a client that keeps sending requests."""
     member.follow(1)

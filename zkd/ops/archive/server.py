@@ -42,6 +42,7 @@ from zkd.storage.treefile.verification import PageProgress, quiet
 from zkd.storage.txnlog.damage import LogDamage, first_damage
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 from zkd.storage.txnlog.mark import marked_committed
+from zkd.storage.txnlog.waiting import wait_for_log
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
@@ -85,6 +86,7 @@ class ServerTimeline(Timeline):
 
     def _open(self, committed: int | None) -> None:
         self.opened_ms = now_ms()
+        is_logged = committed is not None and wait_for_log(self.log_dir, committed)
         self._runs: tuple[list[SegmentFile], list[ZxidSpan]] | None = None
         self.damage: set[LogDamage] = set()
         """The damaged parts of the log that reads have met. They count as purged."""
@@ -92,7 +94,7 @@ class ServerTimeline(Timeline):
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
-            self.is_complete = committed is not None or not is_member(tree.db)
+            self.is_complete = is_logged or not is_member(tree.db)
             """Whether all that the server had acknowledged at `opened_ms` is included."""
             committed = committed or marked_committed(self.log_dir, self.log)
             known = MAX_ZXID if not is_member(tree.db) else max(committed, tree.zxid)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
 import apsw
 
+from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.processes import committed_of, refresh_tree_file
@@ -20,12 +20,8 @@ from zkd.storage.files import find_log
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
+from zkd.storage.txnlog.waiting import wait_for_log
 
-LAG_S: Final = 2.0
-"""How long a member may take to log what the other members have committed without it."""
-LOOK_S: Final = 0.05
-COUNTER: Final = 0xFFFFFFFF
-"""The bits of a zxid below its epoch; they are 0 where an epoch begins, without a transaction."""
 FAR_BEHIND_BYTES: Final = 1 << 20
 
 
@@ -43,6 +39,19 @@ def flush_if_far_behind(config: Config) -> None:
 
 
 def current_tree(config: Config, upto: int) -> CurrentTree:
+    """The tree at the committed zxid `upto`, or at the log's end with MAX_ZXID. Raises
+    OperatorError, also if the log does not reach `upto` in time."""
+    if not wait_for_log(config.data_log_dir, upto):
+        raise OperatorError(
+            f"this member's disk has not written the transactions up to {upto:#x}",
+            str(config.data_log_dir),
+            "check the disk with `zkd status`, or use another member",
+            code="log_behind",
+        )
+    return _logged_tree(config, upto)
+
+
+def _logged_tree(config: Config, upto: int) -> CurrentTree:
     """Like `open_current`, but a running server flushes its tree file past damage in the log."""
     folders = config.data_dir, config.data_log_dir
     return passing_damage(config, open_current)(*folders, tree_settings(config), upto=upto)
@@ -56,15 +65,8 @@ def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTre
     with closing(open_tree(*folders, cache_bytes=CACHE_BYTES)) as reader:
         member = is_member(reader.db)
     committed = committed_of(config) if member else None
-    upto = MAX_ZXID if committed is None else committed
-    deadline = time.monotonic() + LAG_S
-    while True:
-        tree = current_tree(config, upto)
-        behind = committed is not None and tree.zxid < committed and bool(committed & COUNTER)
-        if not behind or time.monotonic() > deadline:
-            break
-        tree.close()
-        time.sleep(LOOK_S)
+    behind = committed is not None and not wait_for_log(config.data_log_dir, committed)
+    tree = _logged_tree(config, MAX_ZXID if committed is None else committed)
     if behind or (member and committed is None):
         why = "log is behind the ensemble" if behind else "server is stopped or not responding"
         warn(f"zkd: this member's {why}: changes after {tree.zxid:#x} are missing")

@@ -72,7 +72,8 @@ def may_be_member(config: Config) -> bool:
 
 def committed_of(config: Config) -> int | None:
     """Return a member's last committed zxid, or None unless the member serves and answers. A server
-    that is known to be standalone is not asked. Raises OperatorError if the member is too old."""
+    that is known to be standalone is not asked. The log may not have that zxid yet; see
+    `wait_for_log`. Raises OperatorError if the member is too old."""
     if not may_be_member(config):
         return None
     try:

@@ -51,6 +51,7 @@ from zkd.storage.space.shrinking import FreePages
 from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.copying import can_copy_pages
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.storage.txnlog.waiting import wait_for_log
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
 FOLDER: Final = SNAPSHOTS_NAME
@@ -110,6 +111,8 @@ def take(
         _check_output(output)
     require_data(config)
     with reading_tree(config.data_dir):
+        if committed is not None:
+            wait_for_log(config.data_log_dir, committed)
         tree = open_current(
             config.data_dir,
             config.data_log_dir,

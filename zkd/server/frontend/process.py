@@ -15,6 +15,7 @@ from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import GONE, HOLD, NO_GRANT, decode
 from zkd.base.bus.open_queries import OpenQueries
 from zkd.base.bus.sockets import Outbox
+from zkd.base.bus.txns import ZXID
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.units import hexadecimal
 from zkd.config.derived import serves_tls
@@ -52,6 +53,7 @@ from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs
 from zkd.telemetry.status.environment import look_up_names
+from zkd.zab.zxid import epoch_of
 
 monotonic: Final = time.monotonic
 MESSAGES_AT_ONCE: Final = 64
@@ -385,9 +387,22 @@ class FrontEndProcess:
             return
         if self.resumption.kept:
             self.commits.apply_ready(NO_LIMIT)
+        if term is not None and self._has_applied_lost_txns(term, message.pending):
+            self._stop_serving()
+            self.replica.rebuild(term.after)
         self.resumption.begin(term)
         self.from_peer.begin(message, -1 if term is None else term.after)
         self._limit_grant_by_staleness()
+
+    def _has_applied_lost_txns(
+        self, term: messages.TermMessage, pending: list[messages.Txn]
+    ) -> bool:
+        """Return whether the new role's history lacks the last applied transaction, because a
+        quorum has lost its data. One of the role's own epoch may still be on its way."""
+        applied = self.replica.applied
+        if applied <= term.after or epoch_of(applied) == term.epoch:
+            return False
+        return all(txn[ZXID] != applied for txn in pending)
 
     def _on_begun(self, applied_before: int) -> None:
         """Start serving after BEGIN. `applied_before` is the last zxid applied before BEGIN."""

@@ -35,7 +35,7 @@ class Parts:
         held: Callable[[], int],
     ) -> None:
         """Load the plugins, join the bus, and create the objects. `seen_zxid` returns the zxid that
-        a new client must see, and `held` the number of uncommitted transactions."""
+        a new client must see, and `held` the number of uncommitted or unlogged transactions."""
         config = child.config
         self.name = child.name
         self.log = logs.get(child.name)

@@ -378,7 +378,8 @@ class StorageProcess:
         """In an ensemble, pass the peer's last committed zxid to the engine."""
         zxid, self.committed = self.committed, 0
         failpoints.hit("member.before-commit")
-        self.engine.commit(zxid)
+        # The last commit of a peer that stops can name rows that a full disk has refused.
+        self.engine.commit(zxid if self.accepting else min(zxid, self.engine.durable))
 
     def _refuse(self, reason: str) -> None:
         """Report a full disk to the peer, and accept nothing until the next incarnation."""

@@ -36,7 +36,7 @@ from zkd.zab.outputs import RolledBack, SendHistory, SendPackets, SendSnapshot, 
 from zkd.zab.progress import position
 from zkd.zab.sessions.keys import key_packet, read_stated
 from zkd.zab.state import PeerState
-from zkd.zab.zxid import start_of, text
+from zkd.zab.zxid import is_new_epoch, start_of, text
 
 ACK_LAG_MS: Final = 20
 """A follower whose acks take longer gets COMMITPOINT. A healthy disk syncs in a few milliseconds,
@@ -374,7 +374,8 @@ class LearnerHandler:
         if oldest is None or committed <= max(self.acked, self._commit_point):
             return
         lags = max(self._ack_ms, self._state.now_ms - oldest.sent_ms) > ACK_LAG_MS
-        if lags and self._takes_commit_point and self.phase is HandlerPhase.LIVE:
+        takes_it = self._takes_commit_point and self.phase is HandlerPhase.LIVE
+        if lags and takes_it and not is_new_epoch(committed):
             self._commit_point = committed
             self.send((Kind.COMMIT_POINT, committed, None, None))
 

@@ -185,8 +185,11 @@ class Replica:
         If the tree file is beyond the applied zxid, the events in between are lost. Connections
         with watches are then closed, so that their clients get those events by setWatches.
         """
-        if self.started and self.applied >= zxid and not self.is_replaced():
-            return
+        if not self.started or self.applied < zxid or self.is_replaced():
+            self.rebuild(zxid, replayed)
+
+    def rebuild(self, zxid: int, replayed: Replayed | None = None) -> None:
+        """Like `catch_up`, but also if `zxid` is applied. What the files lack is dropped."""
         while True:
             reader = self.open_tree()
             try:

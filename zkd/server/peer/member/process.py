@@ -134,7 +134,7 @@ class MemberProcess:
         self._on_inbox()
         await self.over.wait()
         if not isinstance(self.failure, SupervisorGone):
-            self.service.announce_to_storage()
+            self.service.announce_to_storage(stopping=True)
             await self.network.stop()
 
     def _on_control(self) -> None:

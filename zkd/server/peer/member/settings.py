@@ -71,6 +71,7 @@ def core_settings(config: Config) -> ZabSettings:
         region=frozenset(config.regions.get(config.region_of(config.my_id or 0), ())),
         side_connections=True,
         early_commits=config.quorum_early_commits,
+        delivers_ahead=True,
         heartbeat_timeout_ms=config.heartbeat_timeout,
         observer_delay_ms=config.observer_election_delay,
         election=ElectionSettings(

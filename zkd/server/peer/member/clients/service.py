@@ -1,7 +1,8 @@
 """A member's service to its clients: the current role, and the messages to the front-ends.
 
 `ClientService.begun` is true once the front-ends have been sent BEGIN for the current role.
-`announced` is the last zxid sent to them as COMMITTED, and `held` has the later transactions.
+`announced` is the last zxid sent to them as COMMITTED, and can be ahead of the log. `stored` is the
+last announced zxid that the log has, and `held` has the later transactions.
 
 A front-end gets transactions together with their COMMITTED, because it cannot use them earlier and
 each message costs a wake-up. No commit is sent between two roles, so front-ends that have kept
@@ -78,7 +79,7 @@ class ClientService:
         """When the current role began."""
         self.configuration: messages.ConfiguredMessage | None = None
         """The content of /zookeeper/config, if it was set without a reconfig transaction."""
-        self.announced = 0
+        self.announced = self.stored = 0
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
@@ -102,11 +103,11 @@ class ClientService:
 
     def start_at(self, committed: int) -> None:
         """Treat `committed` as the last commit, known to storage and to the front-ends."""
-        self.announced = self.committed = self._storage_knows = committed
+        self.announced = self.stored = self.committed = self._storage_knows = committed
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
         """Reset the last committed zxid after a snapshot at `zxid`. The log ends at `end`."""
-        self.announced = self._storage_knows = zxid
+        self.announced = self.stored = self._storage_knows = zxid
         # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
@@ -146,7 +147,9 @@ class ClientService:
     def skip_to(self, committed: int) -> None:
         """Let storage apply the log up to `committed`, while this process has no tree. The
         front-ends will read those transactions from the disk."""
-        self.announced = self.committed = max(self.committed, self.announced, committed)
+        self.announced = max(self.announced, min(self.committed, self._logged()), committed)
+        self.committed = max(self.committed, self.announced)
+        self._follow_log()
         self.announce_to_storage()
 
     def end(self, *, keep: bool) -> None:
@@ -197,9 +200,12 @@ class ClientService:
             self._await()
 
     def _begin(self, links: list[FrontEndLink], replayed: messages.Replayed | None = None) -> None:
+        """Send BEGIN. A front-end reads the files up to `stored`, and gets the rest with it."""
+        self._follow_log()
         serving = self._serving
-        pending = [txn for txn in self.held.txns() if txn[ZXID] <= self._queued_after]
-        pending = [] if serving is None else without_bodies(pending)
+        committed = max(self.announced, min(self.committed, self._queued_after))
+        last = committed if serving is None else self._queued_after
+        pending = without_bodies([txn for txn in self.held.txns() if txn[ZXID] <= last])
         until, writes = self._until(), self._writes()
         self._send_freshness()
         for link in links:
@@ -208,10 +214,9 @@ class ClientService:
             if serving is not None:
                 observes = serving.role is ServerState.OBSERVING
                 term = messages.TermMessage(
-                    self.serial, serving.epoch, serving.relayed, observes, self.announced
+                    self.serial, serving.epoch, serving.relayed, observes, self.stored
                 )
                 link.outbox.send(term)
-            committed = max(self.announced, min(self.committed, self._queued_after))
             self._frontends.begin(
                 link, committed, pending, until=until, writes=writes, alone=False, replayed=replayed
             )
@@ -255,7 +260,12 @@ class ClientService:
         return messages.HOLD if self._holds_writes() else self._validator.writes()
 
     def _holds_writes(self) -> bool:
-        return self._frontends.lagging or 0 < self.ration <= self._storage.backlog.total
+        backlog = self._storage.backlog
+        if self._frontends.lagging or 0 < self.ration <= backlog.total:
+            return True
+        # Nothing else slows down the clients of a leader that answers ahead of its disk.
+        is_ahead = self.announced > self.stored and self.leads
+        return is_ahead and backlog.after(self.stored) > self._in_progress_max
 
     # -- proposals and commits -----------------------------------------------------------------
 
@@ -268,7 +278,8 @@ class ClientService:
         """Return the size of the requests that this leader may still turn into proposals."""
         if self._holds_writes():
             return 0
-        room = (self._in_progress_max - self._storage.backlog.after(self.committed)) // 2
+        in_progress = self._storage.backlog.after(min(self.committed, self._logged()))
+        room = (self._in_progress_max - in_progress) // 2
         if self.ration:
             room = min(room, TURN_BYTES)
         for txn in self.prepared:
@@ -349,13 +360,11 @@ class ClientService:
         storage.backlog.add(batch[-1][ZXID], len(frame) + len(logged))
         assert storage.outbox is not None
         failpoints.hit("peer.before-storage")
-        if self.announced <= self._storage_knows:
+        if self.stored <= self._storage_knows:
             storage.outbox.send_frame(logged)
         else:  # storage is woken once for both
-            self._storage_knows = self.announced
-            storage.outbox.send_frames(
-                [messages.committed_frame(incarnation, self.announced), logged]
-            )
+            self._storage_knows = self.stored
+            storage.outbox.send_frames([messages.committed_frame(incarnation, self.stored), logged])
         failpoints.hit("peer.after-storage")
         if self.begun:
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
@@ -370,18 +379,34 @@ class ClientService:
 
     def announce(self) -> None:
         """Send the front-ends the queued answers that need no transaction, then new commits."""
-        if self.role is None or self._validator.tree is None:
-            return
-        self.role.before_commit(self.committed)
-        self._send_answers()
-        if self.committed > self.announced:
-            self._announce()
+        if self.role is not None and self._validator.tree is not None:
+            zxid = self.committed
+            if zxid > self.announced:
+                zxid = min(zxid, self.applied())
+            self.role.before_commit(zxid)
+            self._send_answers()
+            if zxid > self.announced:
+                self.announced = zxid
+                if self.begun:
+                    self._send_committed(zxid)
+        self._follow_log()
 
-    def _announce(self) -> None:
-        zxid = self.announced = self.committed
-        self.held.drop(zxid)
-        if self.begun:
-            self._send_committed(zxid)
+    def applied(self) -> int:
+        """Return the last zxid that was given to storage. A later one may be committed: its
+        transaction waits for the tree to load, or was refused because its digest differs."""
+        return max(self._logged(), self.held.last(self.announced))
+
+    def _logged(self) -> int:
+        core = self._driver.core
+        return 0 if core is None else core.state.positions.logged
+
+    def _follow_log(self) -> None:
+        """Forget the announced transactions that have become durable."""
+        if self.stored < self.announced:
+            stored = min(self.announced, self._logged())
+            if stored > self.stored:
+                self.stored = stored
+                self.held.drop(stored)
 
     def _send_committed(self, zxid: int) -> None:
         """Send the front-ends the queued batches up to `zxid` together with their COMMITTED."""
@@ -396,12 +421,14 @@ class ClientService:
             link.outbox.send_frames(frames)
             failpoints.hit("peer.between-frontends")
 
-    def announce_to_storage(self) -> None:
-        """Tell storage the last commit, unless a batch has. No client waits for this."""
+    def announce_to_storage(self, *, stopping: bool = False) -> None:
+        """Tell storage the last durable commit, unless a batch has. No client waits for this. A
+        peer that is `stopping` names all that clients have seen, which storage logs first."""
+        zxid = self.announced if stopping else self.stored
         connected = self._storage.outbox is not None and self._driver.core is not None
-        if connected and self.announced > self._storage_knows:
-            self._storage_knows = self.announced
-            self._storage.send(messages.CommittedMessage(self._storage.incarnation, self.announced))
+        if connected and zxid > self._storage_knows:
+            self._storage_knows = zxid
+            self._storage.send(messages.CommittedMessage(self._storage.incarnation, zxid))
 
     def _send_answers(self) -> None:
         """Send the queued answers, with their zxids capped at the last transaction's. A new epoch's

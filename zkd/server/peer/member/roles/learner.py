@@ -203,6 +203,8 @@ class LearnerRole(PeerRole):
         self._ordered.append(_Ordered(zxid, launch, answer))
 
     def synced(self, output: Synced) -> None:
+        if output.zxid > self._service.applied():
+            return  # a digest has differed, and the role is about to end
         if output.tag in self._barriers:
             self._barriers.pop(output.tag)(output.zxid)
             return
@@ -382,7 +384,7 @@ class LearnerRole(PeerRole):
         return request
 
     def _last_logged(self) -> int:
-        """Return the last zxid in the log, whether it is committed or not."""
+        """Return the last zxid given to the log, whether it is committed or not."""
         return self._service.held.last(self._service.announced)
 
     def _settle(self, line: list[Waiting], session: int, zxid: int) -> None:
