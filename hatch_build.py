@@ -169,6 +169,7 @@ zkd/zab/electing/fast_leader_election.py
 zkd/zab/leading/broadcast.py
 zkd/zab/leading/handover.py
 zkd/zab/heartbeats.py
+zkd/zab/health.py
 zkd/zab/history.py
 zkd/zab/inputs.py
 zkd/zab/invariants.py
@@ -191,6 +192,7 @@ zkd/zab/leading/learners.py
 zkd/zab/state.py
 zkd/zab/leading/synchronize.py
 zkd/zab/electing/votes.py
+zkd/zab/waits.py
 zkd/zab/zxid.py
 """.split()  # noqa: SIM905
 

@@ -10,6 +10,7 @@
     quorum.py reconfiguration.py identities.py   majorities, changes of members, ensemble IDs
     progress.py           how far each voter's disk has got, which reveals an old copy
     heartbeats.py failure_detection.py           early detection of silent servers
+    health.py waits.py standing_aside.py         the detection of late servers, and what they do
 
 Nothing here reads a clock, a file, a socket or a random number, so the same code runs in a server
 and in the simulation (`tests/faults/simulation`). See docs/development/zab.md.

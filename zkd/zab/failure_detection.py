@@ -295,7 +295,7 @@ class Suspicion:
             if serves or isinstance(role, Learner):
                 self._end(role, doubt.leader, f"server {sid} reports the end of the leader's epoch")
         elif doubt.kind == OVER and role is None and self._state.current == doubt.epoch:
-            self._announce(doubt.leader, doubt.epoch)
+            self.announce(doubt.leader, doubt.epoch)
 
     def _answer(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
         if role is None:
@@ -324,10 +324,10 @@ class Suspicion:
             self._end(role, role.leader, REASON)
 
     def _end(self, role: Leader | Learner, leader: int, reason: str) -> None:
-        self._announce(leader, role.epoch)
+        self.announce(leader, role.epoch)
         role.abandon(reason)
 
-    def _announce(self, leader: int, epoch: int) -> None:
+    def announce(self, leader: int, epoch: int) -> None:
         """Announce the end of `epoch` to all members (OVER), once. The message precedes this
         server's first vote, so that the others do not ignore that vote."""
         election = self._election

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.quorum import Kind, Packet, beat, read_beat
+from zkd.base.jute.quorum import BeatWaits, Kind, Packet, beat, read_beat, read_beat_waits
 from zkd.zab.settings import ZabSettings
 
 MARGIN: Final = 4
@@ -42,6 +42,9 @@ class Heartbeats:
         """The time in the other end's last heartbeat, minus the local time of its arrival."""
         self.busy = False
         """The other end has announced a large transaction, which excuses its silence."""
+        self.own_waits: BeatWaits | None = None
+        """What the next heartbeats say about this end's health (`waits.py`)."""
+        self.their_waits: BeatWaits | None = None
 
     def _running_ms(self, now_ms: int) -> int:
         return self._ran_ms + min(now_ms - self._ticked_ms, self._period_ms)
@@ -54,7 +57,7 @@ class Heartbeats:
 
     def packet(self, now_ms: int, *, busy: bool = False) -> Packet:
         echo_ms = -1 if self._offset_ms is None else now_ms + self._offset_ms
-        return (Kind.BEAT, self._running_ms(now_ms), beat(echo_ms, busy), None)
+        return (Kind.BEAT, self._running_ms(now_ms), beat(echo_ms, busy, self.own_waits), None)
 
     def heard(self, now_ms: int) -> None:
         """End the silence, because data has arrived from the other end on either connection."""
@@ -74,6 +77,7 @@ class Heartbeats:
         if echo_ms >= 0:
             self._measured(self._heard_ms - echo_ms)
         self._offset_ms, self.busy = sent_ms - now_ms, busy
+        self.their_waits = read_beat_waits(data)
 
     def _measured(self, took_ms: int) -> None:
         """Adapt the heartbeat timeout to a measured silence or round trip. One measurement at most

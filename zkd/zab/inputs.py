@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.base.jute.election import Doubt
+from zkd.base.jute.election import Doubt, Probe
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
@@ -27,6 +27,10 @@ class Tick:
     `delivered`: the queue of notifications to at least one server is empty."""
 
     delivered: bool = True
+    worked_ms: int = 0
+    """The CPU time that the driver has used since the previous `Tick`."""
+    holds: bool = False
+    """The driver holds writes back, because this server's other processes are behind."""
 
 
 # ---- the network
@@ -46,6 +50,14 @@ class Doubted:
 
     from_sid: int
     doubt: Doubt
+
+
+@dataclass(frozen=True, slots=True)
+class Probed:
+    """A step of a comparison between a leader and its followers has come on the election port."""
+
+    from_sid: int
+    probe: Probe
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,6 +294,7 @@ Input = (
     Tick
     | Notified
     | Doubted
+    | Probed
     | Connected
     | ConnectFailed
     | Accepted

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.base.jute.election import Doubt
+from zkd.base.jute.election import Doubt, Probe
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Authinfo, Packet
 from zkd.base.session_key import SessionKey
@@ -157,6 +157,14 @@ class SendDoubt:
 
     to_sid: int
     doubt: Doubt
+
+
+@dataclass(frozen=True, slots=True)
+class SendProbe:
+    """Send a step of a comparison on the election port, as `SendDoubt` is sent."""
+
+    to_sid: int
+    probe: Probe
 
 
 @dataclass(frozen=True, slots=True)
@@ -453,6 +461,25 @@ class Suspected:
 
 
 @dataclass(frozen=True, slots=True)
+class StoodAside:
+    """This leader gives up its role: its writes wait for `wait_ms`, and the other voters achieve
+    `others_ms`."""
+
+    wait_ms: int
+    others_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Lateness:
+    """If `late`, close the clients' connections and admit none, until the next `Lateness` or the
+    end of the role. Writes wait for `wait_ms` here, and for `others_ms` at the quorum."""
+
+    late: bool
+    wait_ms: int
+    others_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class LeaderBelow:
     """This server has accepted a higher epoch than the `epoch` of `leader`, and so cannot follow.
     It ends its role, although the next election will find the same leader."""
@@ -520,6 +547,7 @@ Output = (
     | PutAside
     | Notify
     | SendDoubt
+    | SendProbe
     | ConnectAll
     | Connect
     | ConnectSide
@@ -550,6 +578,8 @@ Output = (
     | ReconfigCommitted
     | Warned
     | Suspected
+    | StoodAside
+    | Lateness
     | LeaderBelow
     | Stranger
     | QuorumWiped

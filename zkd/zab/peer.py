@@ -49,7 +49,9 @@ from zkd.zab.outputs import (
 )
 from zkd.zab.progress import position
 from zkd.zab.settings import StoredState, ZabSettings
+from zkd.zab.standing_aside import LATE, StandingAside
 from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
+from zkd.zab.waits import Waits
 
 SPREAD_BY_SID: Final = 0.6180339887
 SPREAD_BY_PAUSE: Final = 0.4142135624
@@ -86,6 +88,8 @@ class QuorumPeer:
         self.extent: Extent | None = None
         """The size and the age of the tree, which the driver sets. Notifications state them."""
         self.disk = DiskWatch()
+        self.waits = Waits(state)
+        self.aside = StandingAside(state, self.waits)
         self._roll_call = RollCall(state, self.election)
         self._suspicion = Suspicion(state, self.election, self._roll_call, self._notify)
         self._neighbor_failures = NeighborFailures()
@@ -200,12 +204,14 @@ class QuorumPeer:
                 raise DriverFault("only a leader does that")
             role.propose(event.txns)
         elif isinstance(event, i.Tick):
-            self._tick(event.delivered)
+            self._tick(event)
         elif isinstance(event, i.Notified):
             if role is not None or not self.disk.stalled:  # an answer would name the former role
                 self._notified(event.from_sid, event.notification)
         elif isinstance(event, i.Doubted):
             self._doubted(event)
+        elif isinstance(event, i.Probed):
+            self._probed(event)
         elif isinstance(event, i.Oracle):
             self.state.oracle = event.said
             self.election.hear_oracle(event.said)
@@ -306,16 +312,20 @@ class QuorumPeer:
         elif isinstance(event, i.AllSent):
             master.learners.all_sent(event.conn)
 
-    def _tick(self, delivered: bool) -> None:
+    def _tick(self, tick: i.Tick) -> None:
         role, election, now_ms = self.role, self.election, self.state.now_ms
         if role is not None:
             role.tick()
             self._roll_call.tick(role)
         self._suspicion.tick(role)
         self._watch_disk()
+        if self.state.settings.measures_waits:
+            sampled = self.waits.tick(role, tick, aside=self.aside.lasts)
+            if sampled and isinstance(role, Leader):
+                self.aside.tick(role)
         if isinstance(role, Leader) and role.retires and now_ms >= self._retires_at_ms:
             role.retire(election.round + 1, self._heirs(role))
-        self._elect(election.tick(now_ms, delivered))
+        self._elect(election.tick(now_ms, tick.delivered))
 
     def _watch_disk(self) -> None:
         """End a role that this server cannot fill, because its disk has stalled."""
@@ -331,7 +341,18 @@ class QuorumPeer:
         else:
             role.leave(DISK_STALLED)
 
+    def _probed(self, event: i.Probed) -> None:
+        role = self.role
+        if self.state.settings.measures_waits and event.from_sid in self.election.electorate.voters:
+            quick = self.aside.received(event.from_sid, event.probe, role)
+            if quick and isinstance(role, Leader):
+                role.step_back(LATE, self.election.round + 1, self.election.electorate.heirs(quick))
+
     def _doubted(self, event: i.Doubted) -> None:
+        role = self.role
+        is_called = event.doubt.kind == CALL and self.state.settings.measures_waits
+        if is_called and isinstance(role, Leader):
+            self.aside.called(event.from_sid, event.doubt, role)
         if event.doubt.kind in (CALL, PRESENT, ABSENT):
             appointed = None if self._appointed is None else self._appointed.leader
             self._roll_call.received(event.from_sid, event.doubt, self.role, appointed)
@@ -360,7 +381,10 @@ class QuorumPeer:
             role.serving().ask_for_handover(event.to)
 
     def _heirs(self, leader: Leader) -> frozenset[int]:
-        return self.election.electorate.heirs(leader.learners.acks)
+        """The preferred successors: followers that may lead, and of those the healthy ones."""
+        heirs = self.election.electorate.heirs(leader.learners.acks)
+        fit = [one.sid for one in leader.handlers.values() if self.waits.is_fit(one)]
+        return heirs.intersection(fit) or heirs
 
     # ---- notifications
 
@@ -507,8 +531,13 @@ class QuorumPeer:
         self.role = None
         silent = isinstance(role, Learner) and self._roll_call.silence() is not None
         self._roll_call.role_over(role, silent=silent)
+        if state.settings.measures_waits:
+            self.waits.role_over()
+            self.aside.role_over(role, served=self._was_serving)
         if isinstance(role, Leader):
             leader = state.sid
+            if reason == LATE:  # the end of its connections may be stuck behind their data
+                self._suspicion.announce(leader, role.epoch)
             if role.halt is not None:
                 self._outvoted = role
             if role.retires and role.appointed is not None:
@@ -583,6 +612,7 @@ class QuorumPeer:
             empty=state.identity is not None and state.current == 0,
             rolled_back=state.rolled_back,
             lost=self._lost_leader,
+            yields=self.aside.yields,
         )
         self._elect(outputs)
         # An observer may pause for seconds before it dials again.
@@ -604,6 +634,9 @@ class QuorumPeer:
     def _begin_role(self, leader: int, server_state: ServerState, *, appointed: bool) -> None:
         state = self.state
         state.out.append(RoleChanged(server_state, leader))
+        has_stood = self.aside.yields and self.election.fle.candidate and not appointed
+        if has_stood or server_state is ServerState.LEADING:
+            self.aside.stands()
         if server_state is ServerState.LEADING:
             self.role = Leader(state, appointed=appointed)
         else:
@@ -623,6 +656,7 @@ class QuorumPeer:
         self.state.abstention.end()
         self.state.below_accepted.forget()
         self._suspicion.begin()
+        self.aside.serves()
         self.election.fle.established(self.role.epoch)
         self._agree_among_learners()
 

@@ -76,6 +76,8 @@ class ZabSettings:
     """Deliver what a quorum has logged, without waiting for this server's disk."""
     heartbeat_timeout_ms: int = 0
     """The minimum silence after which another server is suspected to be dead; 0: no heartbeats."""
+    measures_waits: bool = False
+    """Measure this server's health, and stand aside if it is late (`health.py`)."""
     observer_delay_ms: int = 0
     """The maximum pause of an observer that has lost its leader, before it looks for another leader
     (`zookeeper.observer.election.DelayMs`)."""

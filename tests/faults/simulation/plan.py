@@ -56,11 +56,14 @@ STRANGERS = 1_000_000
 LIMPING = 2_000_000
 """From this seed on some servers or all deliver ahead of their disks, and most lives have a disk
 that stays slow. They are otherwise like those from EARLY or from STRANGERS on."""
+LATE = 3_000_000
+"""From this seed on some servers or all measure their waits, and stand aside. These lives are like
+those from LIMPING on, and the links of one server at a time are slow."""
 
 BOUNDS = (0, RECONFIGURED, EDITED, FLUSHED, OPERATED, RESUMED, BEATING, RELAYED, STALE, MARKED)
 RANGES = [
     range(first, end)
-    for first, end in itertools.pairwise((*BOUNDS, EARLY, STRANGERS, LIMPING, 3 * 10**6))
+    for first, end in itertools.pairwise((*BOUNDS, EARLY, STRANGERS, LIMPING, LATE, 4 * 10**6))
 ]
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
@@ -146,6 +149,8 @@ class Plan:
     marking: tuple[bool, ...] = ()  # whether each server in turn detects old disks
     committing_early: tuple[bool, ...] = ()  # whether each server in turn uses early commits
     lose_ack: int = 0
+    measuring: tuple[bool, ...] = ()  # whether each server in turn measures its waits
+    limp: int = 0
     wipe_majority: int = 0
     unnamed: int = 0  # a foreign volume without an ID
     delivering_ahead: tuple[bool, ...] = ()  # whether each server in turn delivers before its disk
@@ -176,6 +181,7 @@ class Plan:
         group.marking = set(itertools.compress(group.nodes, itertools.cycle(self.marking)))
         early = itertools.cycle(self.committing_early)
         group.committing_early = set(itertools.compress(group.nodes, early))
+        group.measuring = set(itertools.compress(group.nodes, itertools.cycle(self.measuring)))
         ahead = itertools.cycle(self.delivering_ahead)
         group.delivering_ahead = set(itertools.compress(group.nodes, ahead))
         timeouts = zip(group.nodes, itertools.cycle(self.beating))
@@ -224,6 +230,8 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    if seed >= LATE:
+        return _with_late_members(seed)
     if seed >= LIMPING:
         return _with_limping_members(seed)
     if seed >= STRANGERS:
@@ -256,6 +264,19 @@ def seeds_with(trial: str, count: int) -> list[int]:
     """The first seeds from STALE on that end with this trial."""
     seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
     return list(itertools.islice(seeds, count))
+
+
+def _with_late_members(seed: int) -> Plan:
+    dice = random.Random(f"late members {seed}")
+    the_plan = plan(dice.randrange(LIMPING, LATE))
+    measuring = tuple(bool(seed % 4) or dice.random() < 0.6 for _ in range(7))
+    the_plan = dataclasses.replace(
+        the_plan, seed=seed, measuring=measuring, limp=dice.choice((5, 20, 60))
+    )
+    is_alike = all(measuring) and the_plan.beating == (300,) and not the_plan.oracle
+    if is_alike and dice.random() < 0.4:
+        return dataclasses.replace(the_plan, trial="sick_leader")
+    return the_plan
 
 
 def _with_limping_members(seed: int) -> Plan:

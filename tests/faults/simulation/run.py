@@ -138,6 +138,7 @@ class Life:
                 "lose_ack",
                 "wipe_majority",
                 "unnamed",
+                "limp",
             )
         }
         self._deeds = [name for name, weight in weights.items() if weight]
@@ -501,6 +502,13 @@ class Life:
             self._lasts(ms)
             group.write(*[b"bulk"] * dice.choice((5, 30)))
 
+    def _limp(self) -> None:
+        """The links of one server, mostly the leader, are slow until the next such deed."""
+        group, dice = self.group, self.dice
+        node = (dice.random() < 0.7 and group.leader()) or self._some()
+        trials.slow_links(group, node, dice.choice((100, 130, 250)))
+        group.run(dice.choice((0, 2500, 5000)))
+
     def _delay_link(self) -> None:
         interruptions.delay_link(self.group, self.clients)
         self._lasts(900)
@@ -528,6 +536,7 @@ class Life:
         network.loss = network.repeats = network.late_chance = 0.0
         network.delay_ms = (1, 20)
         network.saturated.clear()
+        network.lag_ms.clear()
         self.volumes.remove_strangers()
         if self.plan.upgrade:
             group.count("upgrades")

@@ -7,6 +7,7 @@
                   at an observer with a side connection the client also keeps its connection
     silence       with heartbeats, the voters leave a frozen leader well before syncLimit, and a
                   learner that alone does not hear the leader stays
+    late leader   a leader with slow links or a blocked quorum port is replaced, and stays replaced
 
 `cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
 """
@@ -85,7 +86,7 @@ def _release(group: Group, holders: Sequence[Holder]) -> None:
 
 def slow_disk(group: Group) -> None:
     node = _victim(group)
-    if node is None:
+    if node is None or group.leader().peer.role.retires:  # that leader is about to hand over
         return
     role, peer = node.role.name, node.peer
     assert peer is not None
@@ -242,6 +243,34 @@ def bad_link(group: Group) -> None:
     group.checks.demand(not left, "silence", what)
     group.heal()
     group.run(STEP_BACK_MS)
+
+
+def slow_links(group: Group, node: Node, lag_ms: int) -> None:
+    group.count("slow links")
+    group.log(node.sid, f"has links that take {lag_ms} ms more", None)
+    links = [link for sid in group.nodes for link in ((sid, node.sid), (node.sid, sid))]
+    group.network.lag_ms = dict.fromkeys(links, lag_ms)
+
+
+def sick_leader(group: Group) -> None:
+    leader = _calm_leader(group)
+    if leader is None or group.settings.reconfig_enabled or group.files:
+        return
+    group.count("trials:sick leader")
+    if group.random.random() < 0.7:
+        slow_links(group, leader, 130)
+    else:
+        group.log(leader.sid, "has a blocked quorum port", None)
+        group.network.dropping.add(leader.sid)
+        for conn in list(leader.conns.values()):
+            group.cut(conn)
+    for _ in range(GO_ON_MS // 100):
+        group.write(b"beside a sick leader")
+        group.run(100)
+    what = f"no other server has taken over from the sick leader {leader.sid}"
+    group.checks.demand(group.leader() not in (None, leader), "late leader", what)
+    group.network.lag_ms.clear()
+    group.network.dropping.clear()
 
 
 def split_region(group: Group) -> None:

@@ -90,7 +90,7 @@ class Front:
         if not node.serving or node.peer is None or node.stalled:
             return False
         lease_ms = node.peer.lease_ms
-        return lease_ms is not None and node.clock_ms <= lease_ms
+        return lease_ms is not None and node.clock_ms <= lease_ms and not node.peer.waits.late
 
     def may_serve_session(self, session: int) -> bool:
         """Whether the connection of this session stays open."""

@@ -130,6 +130,8 @@ class Group:
         self.beating: dict[int, int] = {}
         """The servers that use heartbeats and short elections from their next start on, each with
         its least timeout. The others behave as earlier releases do."""
+        self.measuring: set[int] = set()
+        """The servers that measure their waits and stand aside, from their next start on."""
         self.timeline = 0
         """The number of recoveries and restores so far."""
         self.removed: list[tuple[int, Disk]] = []

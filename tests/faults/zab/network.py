@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from tests.faults.zab.disk import Stream
+from zkd.base.jute.election import BACK, OUT
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Kind, Packet, PacketDecoder, encode
 from zkd.zab import inputs as i
@@ -80,6 +81,8 @@ class Network:
         """Packets go through their bytes."""
         self.saturated: dict[tuple[int, int], tuple[int, int]] = {}
         """By link: the time that one transaction takes, and until when that is so, in ms."""
+        self.lag_ms: dict[tuple[int, int], int] = {}
+        """By link: the time that everything on it takes in addition."""
         self._questions: dict[int, Callable[[Status], None]] = {}
         self._tags = itertools.count(1)
         self._last: dict[tuple[int, int], int] = {}
@@ -150,7 +153,11 @@ class Network:
             return
         if to.peer is None or link in self.cut_links or self._lost():
             return
-        when = max(self._last.get(link, 0), self.group.now + self.delay())
+        when = self.group.now + self.delay() + self.lag_ms.get(link, 0)
+        if isinstance(message, i.Probed) and message.probe.kind in (OUT, BACK):
+            txn_ms, until_ms = self.saturated.get(link, (0, 0))
+            when = max(when, min(when + txn_ms, until_ms))
+        when = max(self._last.get(link, 0), when)
         self._last[link] = when
         life = to.life
 
@@ -212,7 +219,8 @@ class Network:
             if self.wire:
                 item = through_bytes(item)
         to = conn.other(sender.sid)
-        when = max(conn.arrival.get(to, 0), group.now + self.delay())
+        lag_ms = self.lag_ms.get((sender.sid, to), 0)
+        when = max(conn.arrival.get(to, 0), group.now + self.delay() + lag_ms)
         conn.arrival[to] = when
         txn_ms, until_ms = self.saturated.get((sender.sid, to), (0, 0))
         if self._lost():

@@ -140,6 +140,8 @@ class Node:
             settings = replace(settings, early_commits=True)
         if self.sid in group.delivering_ahead:
             settings = replace(settings, delivers_ahead=True)
+        if self.sid in group.measuring:
+            settings = replace(settings, measures_waits=True)
         if self.sid in group.by_master:
             settings = replace(settings, behind_master=True)
         if self.sid in group.beating:
@@ -270,6 +272,15 @@ class Node:
         elif isinstance(output, o.SendDoubt):
             group.log(self.sid, f"doubts (to {output.to_sid})", output.doubt)
             group.network.tell(self.sid, output.to_sid, i.Doubted(self.sid, output.doubt))
+        elif isinstance(output, o.SendProbe):
+            group.log(self.sid, f"probes (to {output.to_sid})", output.probe)
+            group.network.tell(self.sid, output.to_sid, i.Probed(self.sid, output.probe))
+        elif isinstance(output, o.StoodAside):
+            group.log(self.sid, "stands aside", output)
+            group.count("leaders that stood aside")
+        elif isinstance(output, o.Lateness):
+            group.log(self.sid, "is late" if output.late else "keeps up", output)
+            group.count("late learners" if output.late else "learners that keep up")
         elif isinstance(output, o.Suspected):
             group.count("suspicions")
         elif isinstance(output, o.Connect):

@@ -8,11 +8,13 @@ from zkd.zab.settings import ZabSettings
 SETTINGS = ZabSettings(side_connections=True)
 
 
-def started(voters=3, observers=0, seed=0, *, older=(), apache=()):
-    """The last voter leads. `older` have no heartbeats; `apache` have no identities either."""
+def started(voters=3, observers=0, seed=0, *, older=(), apache=(), measuring=()):
+    """The last voter leads. `older` have no heartbeats; `apache` have no identities either. Only
+    `measuring` measure their waits."""
     group = Group(voters, observers, seed, SETTINGS)
     group.identifying = set(group.nodes) - set(apache)
     group.beating = {sid: 1000 for sid in group.identifying if sid not in older}
+    group.measuring = set(measuring)
     group.network.delay_ms, group.network.dead_ms = (1, 2), 60_000
     group.network.flushes = True
     group.disk_ms = dict.fromkeys(group.nodes, 2)

@@ -89,6 +89,7 @@ _TOUCH = Struct(">qi")
 _MARK: Final = Struct(">qq")
 _VALID = Struct(">q?")
 _BEAT = Struct(">q?")
+_BEAT_WAITS = Struct(">qq?")
 _VOTE = Struct(">qqqq")
 _HEAD_BYTES: Final = 16
 """The length of a packet's type, zxid and data length."""
@@ -398,10 +399,21 @@ def read_long(data: bytes | None, what: str) -> int:
     return int(LONG.unpack_from(data)[0])
 
 
-def beat(echo_ms: int, busy: bool) -> bytes:
+class BeatWaits(NamedTuple):
+    """What a heartbeat says about the health of its sender (`zkd/zab/waits.py`)."""
+
+    link_ms: int
+    """From a leader: the present round trip on the recipient's main connection."""
+    quorum_ms: int
+    """From a leader: how long its writes wait for a quorum."""
+    aside: bool
+    """From a learner: it should not become the leader."""
+
+
+def beat(echo_ms: int, busy: bool, waits: BeatWaits | None = None) -> bytes:
     """Encode a heartbeat between leader and learner. `echo_ms` estimates the receiver's clock: its
     last heartbeat's timestamp plus the ms since then, or -1. `busy`: the next ones may be late."""
-    return _BEAT.pack(echo_ms, busy)
+    return _BEAT.pack(echo_ms, busy) + (b"" if waits is None else _BEAT_WAITS.pack(*waits))
 
 
 def read_beat(data: bytes) -> tuple[int, bool]:
@@ -410,6 +422,13 @@ def read_beat(data: bytes) -> tuple[int, bool]:
         raise Malformed(f"BEAT with {len(data)} bytes")
     echo_ms, busy = _BEAT.unpack_from(data)
     return int(echo_ms), bool(busy)
+
+
+def read_beat_waits(data: bytes) -> BeatWaits | None:
+    """Decode the waits at the end of a heartbeat; None if its sender measures none."""
+    if len(data) < _BEAT.size + _BEAT_WAITS.size:
+        return None
+    return BeatWaits(*_BEAT_WAITS.unpack_from(data, _BEAT.size))
 
 
 def touches(table: Mapping[int, int]) -> bytes:

@@ -78,8 +78,9 @@ class OwnSettings:
         "election.wait",
         kinds.duration("s"),
         4000,
-        "How long a member without a leader keeps its clients' connections. Reads continue and "
-        "writes wait. 0 closes the connections at once, as Apache ZooKeeper does.",
+        "How long a member that has no leader, or is much slower than the others, keeps its "
+        "clients' connections. Reads continue and writes wait. With 0, a member closes them as "
+        "soon as it has no leader, as Apache ZooKeeper does.",
         minimum=0,
         reloadable=True,
     )

@@ -20,12 +20,13 @@ KINDS: Final[Mapping[str, str]] = {
         "server": "server.ready server.stopping server.stopped server.begins_anew",
         "process": "process.died process.failed process.killed process.not_started "
         "process.refused process.restarted process.silent",
-        "election": "election.finished role.ended leader.move leader.move_refused leader.silent",
+        "election": "election.finished role.ended leader.move leader.move_refused leader.silent "
+        "leader.stood_aside",
         "member": "member.joined member.left member.cannot_follow member.diverged "
         "member.divergence_over member.halted member.must_synchronise member.read_only "
         "member.slow_sync member.without_vote election.duplicate_id "
         "member.other_ensemble member.waits member.rolled_back member.data_put_aside",
-        "lag": "quorum.learner_lags quorum.learner_keeps_up",
+        "lag": "quorum.learner_lags quorum.learner_keeps_up member.late member.keeps_up",
         "config": "config.activated reconfig.committed reconfig.refused reload.done "
         "reload.needs_restart reload.refused",
         "expiry": "session.expired",

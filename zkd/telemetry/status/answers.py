@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NotRequired, Self, TypedDict
 
 from zkd.base.errors import Reason
-from zkd.telemetry.status.reasons import STALE
+from zkd.telemetry.status.reasons import REFUSING
 
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
@@ -229,8 +229,8 @@ class Gathered:
         return reason
 
     @property
-    def is_stale(self) -> bool:
-        return self.blocker.code == STALE.code
+    def is_refusing(self) -> bool:
+        return self.blocker.code in REFUSING
 
     @property
     def kept(self) -> int:

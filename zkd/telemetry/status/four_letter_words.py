@@ -130,10 +130,10 @@ def render(
         return _text(["Environment:", *(f"{key}={value}" for key, value in environment())])
     peer = gathered.peer
     if word == "isro":
-        if peer is None or not peer["serving"] or gathered.is_stale:
+        if peer is None or not peer["serving"] or gathered.is_refusing:
             return b"null"
         return b"ro" if peer["read_only"] else b"rw"
-    if peer is None or not peer["serving"] or (gathered.is_stale and word in ("srvr", "stat")):
+    if peer is None or not peer["serving"] or (gathered.is_refusing and word in ("srvr", "stat")):
         reason = [*_reason_lines(gathered), *_holds(peer)] if word in ("srvr", "stat") else []
         return _text([NOT_SERVING, *reason, *_missing(word, gathered)])
     if word == "mntr":

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.telemetry.status.reasons import LEADER_ONLY, STALE
+from zkd.telemetry.status.reasons import LEADER_ONLY
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -67,8 +67,8 @@ def _quorum(gathered: Gathered, config: Config) -> str:
 def _serving(gathered: Gathered, config: Config) -> str:
     if gathered.peer is not None and not gathered.peer["serving"]:
         return gathered.old_reads or gathered.blocker.text or "clients are disconnected"
-    if gathered.is_stale:
-        return STALE.text
+    if gathered.is_refusing:
+        return gathered.blocker.text
     closed = [f["name"] for f in gathered.answered if not f["serving"]]
     return f"{', '.join(closed)} is not serving yet" if closed else ""
 

@@ -26,7 +26,9 @@ MISSING: Final = "Missing process: "
 NO_LEADER: Final = Reason("no_leader", "no leader: a quorum of the voting servers must be running")
 DISK_FULL: Final = Reason("disk_full", "the disk is full")
 STALE: Final = Reason("data_too_old", "its data is older than observer.maxStaleness")
-"""The reason of an observer that has a role, and refuses all clients even so."""
+LATE: Final = Reason("member_late", "writes take much longer through it than through the others")
+REFUSING: Final = frozenset((STALE.code, LATE.code))
+"""The codes of a learner that has a role, and refuses all clients even so."""
 SYNCHRONIZING: Final = Reason("synchronizing", "it takes over the leader's data")
 PEER_SILENT: Final = Reason("process_silent", "the peer process is restarting, or does not answer")
 LEADER_ONLY: Final = Reason("leader_only", "it is the leader, and leaderServes=no is set")

@@ -144,6 +144,7 @@ class Election:
         self._may_lead = True
         self._empty = False
         self._lost_leader: int | None = None
+        self._yields = False
 
         self._polls = 0
         """The number of notification timeouts in this election."""
@@ -203,15 +204,17 @@ class Election:
         empty: bool = False,
         rolled_back: bool = False,
         lost: int | None = None,
+        yields: bool = False,
     ) -> list[Output]:
         """Look for a leader in a new round. `candidate`: this server may lead. `empty`: it may have
         lost transactions that it acknowledged. `rolled_back`: it has lost some. `lost`: its
-        previous leader."""
+        previous leader. `yields`: it stands only if the others elect nobody."""
         self._current_epoch, self._may_lead = current_epoch, candidate
         self._empty, self._lost_leader = empty, lost
         is_intact = candidate and last_zxid != MUST_NOT_VOTE and not (empty or rolled_back)
         self.origins.begin(empty=empty, intact=is_intact)
-        return self._search(last_zxid, now_ms, candidate=candidate)
+        self._yields = yields
+        return self._search(last_zxid, now_ms, candidate=candidate and not yields)
 
     def _search(self, last_zxid: int, now_ms: int, *, candidate: bool) -> list[Output]:
         self._polls = 0
@@ -458,10 +461,19 @@ class Election:
         configuration file lists other members."""
         fle = self.fle
         if not fle.candidate:
-            return self._polls >= RETURN_POLLS
+            return self._polls >= (YIELD_POLLS if self._is_needed() else RETURN_POLLS)
         if fle.proposal.leader != self.sid or self._polls < YIELD_POLLS or fle.has_quorum():
             return False
         return self.electorate.could_lead_instead(fle.votes, fle.proposal)
+
+    def _is_needed(self) -> bool:
+        """Whether this server, which yields, has the best log of the searching voters, while the
+        other voters that it hears are no quorum."""
+        fle = self.fle
+        searching = [vote for vote in fle.votes.values() if vote.state is ServerState.LOOKING]
+        if not (self._yields and searching and fle.proposal.leader == NOBODY):
+            return False
+        return not self.electorate.verifier.contains_quorum(fle.reached - {self.sid})
 
     def _report_missed_lists(self, supporters: Tracker) -> list[Output]:
         outputs: list[Output] = []

@@ -123,6 +123,9 @@ class Broadcast:
             self.beat_if_due()
         return not exhausted
 
+    def uncommitted_bytes(self) -> int:
+        return sum([len(body) for zxid, body in self.bodies.items() if zxid > self.committed])
+
     def acknowledge(self, sid: int, zxid: int) -> bool:
         """Record an ack of the leader or of a serving follower. True if `commit` must be called."""
         acks = self._learners.acks

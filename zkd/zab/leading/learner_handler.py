@@ -59,6 +59,8 @@ class HandlerPhase(enum.Enum):
 _REPLY_WITHIN_INIT_LIMIT: Final = (HandlerPhase.INFO, HandlerPhase.ACK_EPOCH, HandlerPhase.SYNC)
 FORWARDING: Final = (HandlerPhase.SYNC, HandlerPhase.SYNCED, HandlerPhase.LIVE)
 """The phases in which a learner is sent new proposals, commits and pings."""
+DISTANCE_MAX_MS: Final = 1000
+"""The longest round trip that distance can explain. One by a geostationary satellite takes 600."""
 
 
 class PendingPing:
@@ -129,6 +131,10 @@ class LearnerHandler:
         self.answered = 0
         """The number of the leader's last "do you still follow?" query that has its answer."""
         self.pings: deque[PendingPing] = deque()
+        self._shortest_ms: int | None = None
+        """The shortest round trip of a PING, which is the learner's distance."""
+        self._longest_ms = 0
+        """The longest round trip of a PING since `take_round_trip_ms`."""
         self.oldest: TimedProposal | None = None
         self._newest: TimedProposal | None = None
         self._ack_ms = 0
@@ -414,6 +420,21 @@ class LearnerHandler:
             ping = self.pings.popleft()
             self.answered = max(self.answered, ping.check)
             self.read = max(self.read, ping.committed)
+            took_ms, shortest_ms = self._state.now_ms - ping.sent_ms, self._shortest_ms
+            self._longest_ms = max(self._longest_ms, took_ms)
+            self._shortest_ms = took_ms if shortest_ms is None else min(shortest_ms, took_ms)
+
+    def measure(self, *, was_late: bool) -> None:
+        """Send a PING between the regular ones, if the round trip is of interest: while proposals
+        are open, after it has been late, and to learn the distance."""
+        if not self.pings and (self.acked < self.sent or was_late or self._shortest_ms is None):
+            self.ping(self.sent, 0, 0)
+
+    def take_round_trip_ms(self) -> int:
+        """The longest round trip since the last call, finished or not, beyond the distance."""
+        open_ms = self._state.now_ms - self.pings[0].sent_ms if self.pings else 0
+        longest_ms, self._longest_ms = max(self._longest_ms, open_ms), 0
+        return max(0, longest_ms - min(self._shortest_ms or 0, DISTANCE_MAX_MS))
 
 
 def relayed(handlers: Iterable[LearnerHandler]) -> dict[int, LearnerHandler]:

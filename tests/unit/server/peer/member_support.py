@@ -158,6 +158,7 @@ class Member:
             stepped=self.service.resume,
             settled=self.service.flush,
             delivered=lambda: True,
+            holds=bool,
         )
         self.hand = Hand(1, members=membership(3))
         self.hand.now = now_ms()

@@ -24,7 +24,7 @@ class Place:
         move = LeaderMove(self.loop, logs.get("peer"), driver, lambda: leads, self._stop)
         carriers = Carriers()
         carriers[o.HandOverRefused] = move.on_refused
-        driver.connect(carriers, stepped=nothing, settled=nothing, delivered=bool)
+        driver.connect(carriers, stepped=nothing, settled=nothing, delivered=bool, holds=bool)
         self.driver, self.move = driver, move
 
     def _stop(self) -> None:

@@ -38,7 +38,7 @@ def test_a_change_is_planned_if_the_successor_leads(successor, leader, epoch, af
     succession = Succession(counter)
     assert succession.serves(role(3, 5, successor)) == "start"
     for _ in range(2):  # the first attempt to join has failed
-        succession.role_over(is_stalled=False)
+        succession.role_over(is_sick=False)
     assert succession.serves(role(leader, epoch)) == after
     assert counter.value == failovers
 
@@ -51,5 +51,5 @@ def test_a_leader_counts_a_handover_that_its_disk_has_forced(leader, over, failo
     succession = Succession(counter)
     succession.serves(role(leader, 5, over=over))
     before = counter.value
-    succession.role_over(is_stalled=True)
+    succession.role_over(is_sick=True)
     assert counter.value - before == failovers

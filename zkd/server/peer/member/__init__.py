@@ -7,7 +7,7 @@ parts of this map. Each entry imports only those below it:
     reporting/      answers operators: status, joining, lag, releases
     lifecycle       begins and ends cores, and switches roles
     coordination/   what members agree on outside Zab: leader_move, succession, headroom, clickhouse
-    health/         what keeps a member from serving: blockers, extent, divergence
+    health/         what keeps a member from serving: blockers, extent, divergence, lateness
     network/        executes the core's outputs for other servers: network, links, connector, ports,
                     transfers; flow bounds their memory, and questions relays operators' queries
     persistence/    executes the core's writes: disk and loading for the log and the tree;

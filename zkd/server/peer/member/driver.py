@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from time import monotonic
+from time import monotonic, thread_time
 from typing import Any, Final
 
 from zkd.zab import inputs as i
@@ -52,6 +52,9 @@ class Driver:
         self._stepped: Callable[[], None] = nothing
         self._settled: Callable[[], None] = nothing
         self._delivered: Callable[[], bool] = bool
+        self._holds: Callable[[], bool] = bool
+        self._worked_ms = 0
+        """This thread's CPU time at the last tick."""
         self._timer: asyncio.TimerHandle | None = None
         self._due = 0.0
 
@@ -62,14 +65,17 @@ class Driver:
         stepped: Callable[[], None],
         settled: Callable[[], None],
         delivered: Callable[[], bool],
+        holds: Callable[[], bool],
     ) -> None:
         """Set the callbacks. `executors` maps each type of the Zab core's output to its handler.
         `stepped` is called after each input, and `settled` when no input is left. `delivered`
-        returns whether at least one server has no vote waiting to be sent (`haveDelivered`)."""
+        returns whether at least one server has no vote waiting to be sent (`haveDelivered`), and
+        `holds` whether this server holds writes back."""
         self._executors = executors
         self._stepped = stepped
         self._settled = settled
         self._delivered = delivered
+        self._holds = holds
 
     def begin(self, core: QuorumPeer) -> None:
         self.core = core
@@ -147,4 +153,5 @@ class Driver:
             self._due = monotonic()
             self._timer = self._loop.call_later(0.001, lambda: self._tick(read=True))
             return
-        self.feed(i.Tick(self._delivered()))
+        before_ms, self._worked_ms = self._worked_ms, int(thread_time() * 1000)
+        self.feed(i.Tick(self._delivered(), self._worked_ms - before_ms, self._holds()))

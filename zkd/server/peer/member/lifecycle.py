@@ -368,7 +368,8 @@ class Lifecycle:
     def _role_over(self, *, keep: bool) -> None:
         """Stop serving clients, and close the quorum connections."""
         core = self._driver.core
-        self._succession.role_over(is_stalled=core is not None and core.disk.stalled)
+        is_sick = core is not None and (core.disk.stalled or core.aside.lasts)
+        self._succession.role_over(is_sick=is_sick)
         self._driver.role_over()
         self.confirmations.role_over()
         self._end_service(keep=keep)

@@ -22,6 +22,7 @@ from zkd.server.peer.member.coordination.clickhouse import ClickHouseVoters
 from zkd.server.peer.member.coordination.headroom import HeadroomReports
 from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.health.lateness import LateMember
 from zkd.server.peer.member.lifecycle import Lifecycle
 from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network.flow import FlowControl
@@ -110,12 +111,15 @@ class MemberProcess:
             child, parts, sessions, driver, service, network, lifecycle, move, metrics, releases
         )
         self.status.register(self.learners)
+        self.lateness = LateMember(config, parts.log, driver, service)
+        self.lateness.register(parts.metrics)
         self.handlers = self._handlers()
         driver.connect(
             self._executors(),
             stepped=service.resume,
             settled=self._settled,
             delivered=network.election.port.delivered,
+            holds=self.flow.holds,
         )
         child.on_launches = self._on_launches
 
@@ -251,6 +255,8 @@ class MemberProcess:
         return {
             **self.network.executors(),
             **self.lifecycle.executors(),
+            o.StoodAside: self.lateness.stood_aside,
+            o.Lateness: self.lateness.changed,
             o.Committed: service.on_committed,
             o.Touched: service.touched,
             o.Synced: service.synced,
@@ -323,6 +329,7 @@ class MemberProcess:
         self.frontends.attach_overdue(now)
         self.lifecycle.tick(now)
         self.flow.tick(now)
+        self.lateness.tick()
         if self.config.clickhouse_extensions:
             self.clickhouse.update(monotonic())
         if service.begun and now >= self._next_grant:

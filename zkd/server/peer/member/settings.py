@@ -73,6 +73,7 @@ def core_settings(config: Config) -> ZabSettings:
         early_commits=config.quorum_early_commits,
         delivers_ahead=True,
         heartbeat_timeout_ms=config.heartbeat_timeout,
+        measures_waits=True,
         observer_delay_ms=config.observer_election_delay,
         election=ElectionSettings(
             brief_ms=BRIEF_FINALIZE_MS,

@@ -402,7 +402,7 @@ class ElectionNet:
 
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         self._rejections.pop(peer.sid, None)
-        if len(message) >= election.MESSAGE_MIN:
+        if election.is_notification(message):
             peer.heard, peer.heard_at = message, self.loop.time()
         if not self.duplicates.warned(peer, message):
             self.events.on_message(peer.sid, message)

@@ -245,10 +245,17 @@ class ClientService:
         if ready and self._writes() != self._frontends.writes:
             self.grant()
 
+    @property
+    def is_late(self) -> bool:
+        """Whether this server has a role, but sends its clients to members that are much faster."""
+        return self._driver.core is not None and self._driver.core.waits.late
+
     def _until(self) -> float:
         """Return the monotonic time at which a grant that is sent now expires."""
         if self.role is not None and self.role.read_only:
             return monotonic() + self._frontends.grace_s
+        if self.is_late:
+            return monotonic()
         core = self._driver.core
         lease_ms = core.lease_ms if core is not None else None
         return lease_ms / 1000 + election_wait_s(self._config) if lease_ms else messages.NO_GRANT

@@ -5,6 +5,7 @@ from __future__ import annotations
 from zkd.telemetry.metrics.instruments import Counter
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning.learner import Learner
+from zkd.zab.standing_aside import LATE
 from zkd.zab.state import DISK_STALLED
 
 
@@ -12,7 +13,7 @@ class Succession:
     """Compares each role in which this member serves with the previous one.
 
     One member counts each failover, so that the ensemble's sum is their number: the winner of the
-    election, or the leader whose stalled disk has forced a handover."""
+    election, or the sick leader that has had to hand over."""
 
     def __init__(self, failovers: Counter) -> None:
         self._failovers = failovers
@@ -32,12 +33,12 @@ class Succession:
             self._failovers.add()
         return "election" if previous else "start"
 
-    def role_over(self, *, is_stalled: bool) -> None:
-        """Note the end of a role. `is_stalled`: whether this member's disk has stalled."""
+    def role_over(self, *, is_sick: bool) -> None:
+        """Note the end of a role. `is_sick`: this member's disk has stalled, or it was late."""
         role, self._role = self._role, None
         if role is None:
             return
         self._successor = None if role.appointed is None else role.appointed.leader
-        # A leader that finds no successor ends with DISK_STALLED, and an election follows.
-        if is_stalled and isinstance(role, Leader) and role.over != DISK_STALLED:
+        # A leader that finds no successor ends with one of these reasons, and an election follows.
+        if is_sick and isinstance(role, Leader) and role.over not in (DISK_STALLED, LATE):
             self._failovers.add()

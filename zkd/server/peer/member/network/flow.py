@@ -60,9 +60,13 @@ class FlowControl:
         """The most bytes of the log that storage can keep for learners."""
         self._rationed_at = 0.0
 
+    def holds(self) -> bool:
+        """Return whether writes wait because this server's storage or front-ends are behind."""
+        return self._disk.is_congested() or self._frontends.lagging
+
     def regulate(self) -> None:
         """Pause or resume reading from the leader. Call this after the Zab core has run."""
-        must_wait = self._disk.is_congested() or self._frontends.lagging
+        must_wait = self.holds()
         if self._paused is not None and (self._paused.closed or not must_wait):
             self._paused.resume_reading()
             self._paused = None

@@ -70,10 +70,14 @@ class ElectionChannel:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """Pass a vote, or a report that the leader is silent, to the Zab core; drop the rest."""
+        """Pass a vote, or a message about the leader's health, to the Zab core; drop the rest."""
         doubt = votes.Doubt.read(message)
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))
+            return
+        probe = votes.Probe.read(message)
+        if probe is not None:
+            self._driver.feed(i.Probed(sid, probe))
             return
         vote = votes.WireNotification.read(message)
         if vote is None or vote.state not in _STATES:
@@ -121,6 +125,9 @@ class ElectionChannel:
 
     def send_doubt(self, output: o.SendDoubt) -> None:
         self.port.say(output.to_sid, output.doubt.encode())
+
+    def send_probe(self, output: o.SendProbe) -> None:
+        self.port.say(output.to_sid, output.probe.encode())
 
 
 class Network:
@@ -184,6 +191,7 @@ class Network:
         return {
             o.Notify: election.notify,
             o.SendDoubt: election.send_doubt,
+            o.SendProbe: election.send_probe,
             o.ConnectAll: lambda _: election.port.connect_all(),
             o.Connect: self.connector.connect,
             o.ConnectSide: self.connector.connect_side,

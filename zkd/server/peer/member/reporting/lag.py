@@ -110,9 +110,10 @@ class LearnerMonitor:
         return behind(leader.handlers.values(), self._queued_bytes, now_ms(), leader.committed)
 
     def in_step(self) -> set[int]:
-        """Return the IDs of the synchronized followers that acknowledge within tickTime."""
+        """Return the IDs of the healthy followers that serve, and acknowledge within tickTime."""
         live = [handler for handler in self._handlers() if handler.phase is HandlerPhase.LIVE]
-        followers = [handler for handler in live if not handler.observer]
+        core = self._driver.core
+        followers = [one for one in live if not one.observer and core and core.waits.is_fit(one)]
         lags = behind(followers, self._queued_bytes, now_ms())
         prompt = {lag.sid for lag in lags if lag.waiting_ms <= self._config.tick_time}
         return prompt - set(relayed(followers))

@@ -29,7 +29,7 @@ from zkd.server.peer.member.reporting.releases import MemberReleases
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.wire.link import Link
 from zkd.telemetry.metrics.registry import Metrics
-from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
+from zkd.telemetry.status.reasons import DISK_FULL, LATE, LEADER_ONLY, STALE
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.learner_handler import FORWARDING, LearnerHandler, relayed
@@ -272,7 +272,7 @@ class MemberStatus:
         core, service = self._driver.core, self._service
         name = mode(core, read_only=self._is_read_only()) if core is not None else "looking"
         text = f"{name} at zxid {service.seen_zxid():#x}"
-        if service.begun and not self._is_stale():
+        if self._admits():
             return True, text
         return False, f"Not serving, {text}: {self._blocker()}"
 
@@ -303,7 +303,7 @@ class MemberStatus:
         config, service, core = self._config, self._service, self._driver.core
         blocker = self._blocker()
         answer: dict[str, Any] = {
-            "accepting": (service.begun and not self._is_stale()) or blocker == LEADER_ONLY,
+            "accepting": self._admits() or blocker == LEADER_ONLY,
             "hindrance": blocker.text,
             "hindrance_code": blocker.code,
             "zxid": service.seen_zxid(),
@@ -336,6 +336,8 @@ class MemberStatus:
             return lifecycle.disk_stall.reason
         if self._is_stale():
             return STALE
+        if self._service.is_late:
+            return LATE
         if self._child.progress:
             return Reason("storage_starting", self._child.progress)
         if core is None:
@@ -361,6 +363,9 @@ class MemberStatus:
 
     def _is_read_only(self) -> bool:
         return self._service.role is not None and self._service.role.read_only
+
+    def _admits(self) -> bool:
+        return self._service.begun and not (self._is_stale() or self._service.is_late)
 
     def _is_stale(self) -> bool:
         """Return whether this observer's front-ends refuse clients because its data is too old."""

@@ -1,0 +1,193 @@
+"""Samples a member's waits (`health.py`): its disk, its process, and the links that carry writes.
+
+A leader times PINGs on each learner's main connection, where they wait behind all data in both
+directions. Heartbeats take the results to the learners, so a learner knows how long a write takes
+through it, and how long through the quorum. See docs/development/zab.md, "Health".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkd.base.jute.quorum import BeatWaits
+from zkd.zab.health import LATE_MS, PATIENCE_MS, Wait, is_late
+from zkd.zab.inputs import Tick
+from zkd.zab.leading.leader import Leader, LeaderPhase
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
+from zkd.zab.learning.learner import Learner
+from zkd.zab.outputs import Lateness
+from zkd.zab.quorum import joint_point
+from zkd.zab.state import PeerState
+
+SAMPLE_MS: Final = 100
+"""The least time between two samples, which bounds their number if tickTime is very short."""
+WORK_SHARE: Final = 8
+"""A process that has computed for one part in this many of the time is loaded, not sick. One that
+waits for a bad link uses a few percent, and one that shares two cores with ten others a sixth."""
+DISCONNECT_MS: Final = 400
+"""A shorter wait does not make a learner send its clients away, because a disconnect costs them
+more. It is about what a packet takes that is lost twice."""
+KEEP_CLIENTS_MS: Final = 4000
+"""The default of `election.wait`."""
+
+
+class Waits:
+    """The waits of this server, and whether it is too late to keep its clients."""
+
+    def __init__(self, state: PeerState) -> None:
+        self._state = state
+        timeout_ms = state.settings.heartbeat_timeout_ms
+        self.patience_ms = max(PATIENCE_MS, timeout_ms * 3 // 2)
+        """The patience of all waits. It grows with a heartbeat timeout that tolerates more."""
+        self.disk = Wait(self.patience_ms)
+        self.cpu = Wait(self.patience_ms)
+        """How long this process has not come to its timer."""
+        self._held = Wait(self.patience_ms)
+        """How long this server has held writes back, because its other processes are behind."""
+        self.write = Wait(self.patience_ms)
+        """How long a write through this server waits for the leader and a quorum."""
+        self.links: dict[int, Wait] = {}
+        """On a leader, by main connection: the round trip to a learner."""
+        self.keep_clients_ms: int | None = KEEP_CLIENTS_MS
+        """For how long a learner may be late before it sends its clients away; None: for ever.
+        The driver sets it."""
+        self.late = False
+        """This learner must serve no clients, because the other members serve them much faster."""
+        self._late_since_ms: int | None = None
+        self._sampled_ms: int | None = None
+        self._worked_ms = 0
+        self._timed_zxid = 0
+        """The last transaction that the disk had been given at `_timed_ms`."""
+        self._timed_ms = 0
+
+    def role_over(self) -> None:
+        self.links, self.write = {}, Wait(self.patience_ms)
+        self.late, self._late_since_ms = False, None
+
+    def own_ms(self) -> int:
+        """What this server adds to a write, with a pause that no sample has shown yet."""
+        state = self._state
+        paused_ms = state.now_ms - (self._sampled_ms or state.now_ms) - self._interval_ms
+        waits = (self.disk, self.cpu, self._held)
+        return max(paused_ms, *[max(wait.figure_ms, wait.present_ms) for wait in waits])
+
+    @property
+    def _interval_ms(self) -> int:
+        """The longest time between two samples of a process that is not delayed."""
+        period_ms = self._state.settings.period_ms
+        return period_ms if period_ms >= SAMPLE_MS else SAMPLE_MS + period_ms
+
+    def tick(self, role: Leader | Learner | None, tick: Tick, *, aside: bool) -> bool:
+        """Take a sample of each wait, if one is due; True if so. `aside`: this server is no
+        candidate."""
+        now_ms = self._state.now_ms
+        self._worked_ms += tick.worked_ms
+        if self._sampled_ms is None:
+            self._sampled_ms = now_ms
+        span_ms = now_ms - self._sampled_ms
+        if span_ms < SAMPLE_MS:
+            return False
+        is_loaded = self._worked_ms * WORK_SHARE >= span_ms
+        self._sampled_ms, self._worked_ms = now_ms, 0
+        self.cpu.sample(max(0, span_ms - self._interval_ms), span_ms, now_ms)
+        self.disk.sample(self._disk_age_ms(), span_ms, now_ms)
+        self._held.sample(self._held.present_ms + span_ms if tick.holds else 0, span_ms, now_ms)
+        # A server that holds writes back makes them wait for its disk, too.
+        here_ms = max(self.cpu.present_ms, self.disk.present_ms if tick.holds else 0)
+        if isinstance(role, Leader) and role.phase is LeaderPhase.BROADCAST:
+            self._sample_links(role, here_ms, span_ms, is_loaded=is_loaded)
+        elif isinstance(role, Learner):
+            has_readers = tick.holds and self.disk.present_ms <= LATE_MS
+            self._sample_leader(role, here_ms, span_ms, is_loaded=is_loaded or has_readers)
+            if role.heartbeats is not None:
+                role.heartbeats.own_waits = BeatWaits(0, 0, aside or self.late)
+        return True
+
+    def _disk_age_ms(self) -> int:
+        state, positions = self._state, self._state.positions
+        if positions.logged >= min(self._timed_zxid, positions.received):
+            self._timed_zxid, self._timed_ms = positions.received, state.now_ms
+        return state.now_ms - self._timed_ms
+
+    # ---- a leader
+
+    def _sample_links(self, role: Leader, here_ms: int, span_ms: int, *, is_loaded: bool) -> None:
+        state, live = self._state, role.learners.in_phase(HandlerPhase.LIVE)
+        links = {one.conn: self.links.get(one.conn) or Wait(self.patience_ms) for one in live}
+        self.links = links
+        ages: dict[int, int] = {}
+        for handler in live:
+            ages[handler.conn] = age_ms = handler.take_round_trip_ms()
+            links[handler.conn].sample(0 if is_loaded else age_ms, span_ms, state.now_ms)
+        quorum_ms = max(here_ms, self._at_quorum(role, ages))
+        self.write.sample(0 if is_loaded else quorum_ms, span_ms, state.now_ms)
+        others_ms = max(quorum_ms, self.leader_ms(role))
+        for handler in live:
+            if handler.heartbeats is not None:
+                handler.heartbeats.own_waits = BeatWaits(ages[handler.conn], others_ms, False)
+            if reports_waits(handler) and not handler.observer:
+                handler.measure(was_late=links[handler.conn].was_late)
+
+    def _at_quorum(self, role: Leader, by_conn: dict[int, int]) -> int:
+        """The least of these waits that enough followers keep to form a quorum with the leader."""
+        negated = {self._state.sid: 0}
+        for conn, wait_ms in by_conn.items():
+            handler = role.handlers[conn]
+            if handler.sid is not None and not handler.observer:
+                negated[handler.sid] = -wait_ms
+        point = joint_point(self._state.verifiers, negated)
+        return -point if point in negated.values() else 0
+
+    def leader_ms(self, role: Leader) -> int:
+        """A leader's figure. Links that stall in turn let commits pass, but each of them delays the
+        writes of its own learner, so the figures of the links count too."""
+        links = {conn: wait.figure_ms for conn, wait in self.links.items() if conn in role.handlers}
+        return max(self.write.figure_ms, self._at_quorum(role, links))
+
+    def is_fit(self, handler: LearnerHandler) -> bool:
+        """Whether nothing speaks against this leader's follower as the next leader."""
+        link, said = self.links.get(handler.conn), _said(handler)
+        return (link is None or link.figure_ms <= LATE_MS) and not (said and said.aside)
+
+    # ---- a learner
+
+    def _sample_leader(self, role: Learner, here_ms: int, span_ms: int, *, is_loaded: bool) -> None:
+        state, heartbeats = self._state, role.heartbeats
+        said = None if heartbeats is None else heartbeats.their_waits
+        if heartbeats is None or said is None:
+            return
+        silent_ms = state.now_ms - role.heard_ms - state.settings.tick_ms // 2  # between two PINGs
+        wait_ms = max(silent_ms, heartbeats.silent_ms(state.now_ms) - state.settings.period_ms)
+        if not role.observer:  # an observer that only lags still serves its readers well
+            wait_ms = max(wait_ms, here_ms, said.link_ms)
+        self.write.sample(0 if is_loaded or heartbeats.busy else wait_ms, span_ms, state.now_ms)
+        self._judge(said.quorum_ms)
+
+    def _judge(self, others_ms: int) -> None:
+        """Send the clients away when the wait has been late for `keep_clients_ms`. Admit clients
+        again when its figure is no longer late."""
+        now_ms, write = self._state.now_ms, self.write
+        if self.keep_clients_ms is None or not is_late(write.figure_ms, others_ms):
+            self._late_since_ms = None
+            self._set_late(False, others_ms)
+            return
+        if self._late_since_ms is None:
+            self._late_since_ms = now_ms
+        late_for_ms = self.patience_ms + now_ms - self._late_since_ms
+        lasts = is_late(write.lasting_ms, others_ms) and write.lasting_ms > DISCONNECT_MS
+        if lasts and late_for_ms >= self.keep_clients_ms:
+            self._set_late(True, others_ms)
+
+    def _set_late(self, late: bool, others_ms: int) -> None:
+        if late != self.late:
+            self.late = late
+            self._state.out.append(Lateness(late, self.write.figure_ms, others_ms))
+
+
+def _said(handler: LearnerHandler) -> BeatWaits | None:
+    return None if handler.heartbeats is None else handler.heartbeats.their_waits
+
+
+def reports_waits(handler: LearnerHandler) -> bool:
+    """Whether a learner measures its waits, and so understands the messages about them."""
+    return _said(handler) is not None
