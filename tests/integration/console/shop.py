@@ -136,7 +136,7 @@ class Shop:
     def _write_slowly(self) -> None:
         """Holds up a few writes, for the list of slow requests."""
         for number, path in enumerate(WRITTEN):
-            with still(self._ensemble.servers[self._sid], "peer" if number % 2 else "storage"):
+            with still(self._ensemble.servers[self._sid], "peer"):
                 write = self._clients[number].set_async(path, b"0")
                 time.sleep(0.15 + number / 20)
             write.get()
