@@ -221,7 +221,9 @@ def frozen_leader(group: Group) -> None:
     leader.stall(STEP_BACK_MS)
     group.run(EARLY_MS)
     stay = [sid for sid, role in _roles(group).items() if role is before[sid]]
-    stay = [sid for sid in stay if sid != leader.sid and sid in leader.members.servers]
+    # A voter answers only the servers in its own list, and edited lists may differ.
+    lists = [group.nodes[line.id].members for line in leader.members.voters()]
+    stay = [sid for sid in stay if sid != leader.sid and all(sid in one.servers for one in lists)]
     what = f"servers {stay} follow a leader that has been frozen for {EARLY_MS} ms"
     group.checks.demand(not stay, "silence", what)
     group.run(STEP_BACK_MS)
