@@ -12,9 +12,9 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
+from tests.harness.errors import raises
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
-from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import acknowledged_tree, current_tree
@@ -102,10 +102,11 @@ def test_readers_of_the_files_wait_for_what_clients_have_seen(monkeypatch):
         with still(server, "storage"), connect(server) as client:
             zxid, warnings = create(client, "/a"), []
             monkeypatch.setattr(waiting, "LAG_S", 0.0)
-            with pytest.raises(OperatorError) as refusal:
-                of_tree(zxid)
+            for read in (of_tree, of_snapshot):
+                with raises("log_behind"):
+                    read(zxid)
             acknowledged_tree(config, warnings.append).close()
-            assert (refusal.value.code, len(warnings)) == ("log_behind", 1)
+            assert len(warnings) == 1
             monkeypatch.setattr(waiting, "LAG_S", 60.0)
             reads = [threads.submit(read, zxid) for read in (of_tree, of_snapshot, of_history)]
             assert not wait(reads, timeout=0.3).done

@@ -8,7 +8,6 @@ from typing import Final
 
 import apsw
 
-from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.processes import committed_of, refresh_tree_file
@@ -20,7 +19,7 @@ from zkd.storage.files import find_log
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
-from zkd.storage.txnlog.waiting import wait_for_log
+from zkd.storage.txnlog.waiting import require_log, wait_for_log
 
 FAR_BEHIND_BYTES: Final = 1 << 20
 
@@ -41,13 +40,7 @@ def flush_if_far_behind(config: Config) -> None:
 def current_tree(config: Config, upto: int) -> CurrentTree:
     """The tree at the committed zxid `upto`, or at the log's end with MAX_ZXID. Raises
     OperatorError, also if the log does not reach `upto` in time."""
-    if not wait_for_log(config.data_log_dir, upto):
-        raise OperatorError(
-            f"this member's disk has not written the transactions up to {upto:#x}",
-            str(config.data_log_dir),
-            "check the disk with `zkd status`, or use another member",
-            code="log_behind",
-        )
+    require_log(config.data_log_dir, upto)
     return _logged_tree(config, upto)
 
 

@@ -51,7 +51,7 @@ from zkd.storage.space.shrinking import FreePages
 from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.copying import can_copy_pages
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.storage.txnlog.waiting import wait_for_log
+from zkd.storage.txnlog.waiting import require_log
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
 FOLDER: Final = SNAPSHOTS_NAME
@@ -112,7 +112,7 @@ def take(
     require_data(config)
     with reading_tree(config.data_dir):
         if committed is not None:
-            wait_for_log(config.data_log_dir, committed)
+            require_log(config.data_log_dir, committed)
         tree = open_current(
             config.data_dir,
             config.data_log_dir,

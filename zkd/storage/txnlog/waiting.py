@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from zkd.base.errors import OperatorError
 from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
@@ -30,3 +31,14 @@ def wait_for_log(log_dir: Path, committed: int) -> bool:
                 return False
             time.sleep(LOOK_S)
     return True
+
+
+def require_log(log_dir: Path, committed: int) -> None:
+    """Like `wait_for_log`, but raises OperatorError if the log stays behind."""
+    if not wait_for_log(log_dir, committed):
+        raise OperatorError(
+            f"this member's disk has not written the transactions up to {committed:#x}",
+            str(log_dir),
+            "check the disk with `zkd status`, or use another member",
+            code="log_behind",
+        )
