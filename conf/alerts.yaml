@@ -1,6 +1,10 @@
 # Prometheus alerting rules for zkd: docs/monitoring.md. Add this file and objectives.yaml to
 # rule_files. They assume the job `zkd` and the labels `env` and `ensemble`, as in prometheus.yml.
 #
+# zkd_problem is the verdict that `zkd status` and the console show. Each member exports it for all members;
+# own="true" marks its own problems. The other rules need a longer time, a label that the verdict lacks, or a
+# member that cannot be scraped.
+#
 # severity: critical is a page, warning a ticket; info only suppresses other alerts (alertmanager.yml).
 # `runbook` is a page in zkd's manual. To turn it into a link in Alertmanager, prefix it with the URL
 # of your copy of the manual:
@@ -19,11 +23,11 @@ groups:
           action: "run zkd status to see which members are up, and start the others: a majority must be able to reach each other"
           runbook: docs/runbooks/quorum-loss.md
       - alert: ZkdNoLeader
-        expr: zkd_accepting_writes == 0
+        expr: max without (code, severity) (zkd_problem{code=~"no_leader|not_serving|writes_wait|disk_full", own="true"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is running, but has not been in a quorum for a minute"
+          summary: "{{ $labels.instance }} is running, but has accepted no writes for a minute"
           action: "run zkd status for the reason; election.unreachable in the log lists the members that it cannot reach"
           runbook: docs/runbooks/quorum-loss.md
       - alert: ZkdMemberDown
@@ -55,13 +59,30 @@ groups:
           action: "check the former leaders for a slow disk, a saturated CPU or network problems"
           runbook: docs/runbooks/leader-flapping.md
       - alert: ZkdFollowerLags
-        expr: zkd_follower_lag_txns > 10000
+        expr: max by (job, env, ensemble, member) (zkd_problem{code="member_lags"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "server {{ $labels.sid }} is more than 10,000 transactions behind its leader"
+          summary: "server {{ $labels.member }} is more than 10,000 transactions behind its leader"
           action: "check the follower's disk and its network link"
           runbook: docs/runbooks/slow-writes.md
+      - alert: ZkdMemberSlow
+        # The cause may change, and a slow leader becomes a member that stands aside.
+        expr: max by (job, env, ensemble, member) (zkd_problem{code=~"member_disk_slow|member_cpu_slow|member_network_slow|leader_unreachable|standing_aside"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "server {{ $labels.member }} is slower than the other members of {{ $labels.ensemble }}"
+          action: "run zkd status on any member: it says whether the disk, the network or the CPU is the likely cause"
+          runbook: docs/runbooks/slow-writes.md
+      - alert: ZkdProblem
+        expr: max by (job, env, ensemble, member, code) (zkd_problem{code=~"member_silent|several_leaders|network_slow|clock_skew|unlisted_server|release_too_old|complaint|task_failing|keeper_stored|quota_near_limit"}) > 0
+        for: 15m  # longer than the alerts that identify a cause
+        labels: {severity: warning}
+        annotations:
+          summary: "ensemble {{ $labels.ensemble }} has the problem {{ $labels.code }}{{ with $labels.member }} on server {{ . }}{{ end }}"
+          action: "run zkd status on any member: it describes the problem and the remedy"
+          runbook: docs/diagnosis.md#problems
 
       # --- processes ---
       - alert: ZkdRestarted
@@ -79,12 +100,12 @@ groups:
           action: "look for process.died in the log, and for out-of-memory kills in the kernel log"
           runbook: docs/runbooks/out-of-memory.md
       - alert: ZkdProcessHangs
-        expr: zkd_missing_processes > 0
+        expr: zkd_problem{code="process_silent", own="true"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "a process of {{ $labels.instance }} has not responded for a minute"
-          action: "metrics.missing in the log identifies the process; if it is the storage process, check the disk"
+          action: "zkd status identifies the process; if it is the storage process, check the disk"
           runbook: docs/runbooks/slow-writes.md
       - alert: ZkdOutOfMemory
         expr: increase(zkd_oom_kills_total[15m]) > 0
@@ -94,7 +115,7 @@ groups:
           action: "raise the memory limit, or lower cache.bytes"
           runbook: docs/runbooks/out-of-memory.md
       - alert: ZkdMemoryLow
-        expr: zkd_memory_used_bytes > 0.9 * zkd_memory_limit_bytes
+        expr: zkd_problem{code="memory_low", own="true"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -110,7 +131,7 @@ groups:
           action: "free memory on the host, and keep the server out of swap"
           runbook: docs/runbooks/out-of-memory.md#swap-and-pressure
       - alert: ZkdOpenFilesLow
-        expr: open_file_descriptor_count > 0.8 * max_file_descriptor_count
+        expr: zkd_problem{code="files_low", own="true"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -211,10 +232,10 @@ groups:
           action: "check zkd_top_path_watches for znodes that too many clients watch"
           runbook: docs/runbooks/watches.md
       - alert: ZkdSequenceCeiling
-        expr: zkd_sequence_highest > 0.8 * 2147483647
+        expr: zkd_problem{code="sequence_ceiling", own="true"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "a sequence counter has used 80% of its range {{ $labels.path }}"
+          summary: "a sequence counter has used 80% of its range"
           action: "create sequential znodes under another parent: after 2147483647, the numbers turn negative. sequence.ceiling in the log shows the path"
           runbook: docs/metrics.md#how-to-read-the-values
 
@@ -268,18 +289,15 @@ groups:
           action: "free some space, and check what is growing: zkd_log_bytes, zkd_tree_bytes, snapshots"
           runbook: docs/runbooks/disk-full.md
       - alert: ZkdDiskLow
-        expr: >-
-          (zkd_disk_free_bytes unless (zkd_disk_free_bytes > 0.05 * zkd_disk_total_bytes
-          unless 0.1 * zkd_disk_total_bytes >= ignoring (directory) group_left () zkd_tree_room_bytes))
-          < 1073741824
+        expr: zkd_problem{code="disk_low", own="true"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "less than 1 GiB is free in {{ $labels.directory }}"
+          summary: "a volume of {{ $labels.instance }} has less than 1 GiB free"
           action: "free some space or move the directory; on a full disk, writes that grow the tree are refused"
           runbook: docs/runbooks/disk-full.md
       - alert: ZkdStartWillBeSlow
-        expr: zkd_log_backlog_txns > 5000000
+        expr: zkd_problem{code="backlog", own="true"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -301,7 +319,7 @@ groups:
           action: "run zkd doctor digest, read diverged-*.json in dataDir, and test the host's memory"
           runbook: docs/repair.md#a-members-tree-differs
       - alert: ZkdDataPutAside
-        expr: zkd_rescued_trees > 0
+        expr: zkd_problem{code="data_put_aside", own="true"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -327,11 +345,11 @@ groups:
 
       # --- logins, certificates and files ---
       - alert: ZkdLoginTrouble
-        expr: zkd_auth_trouble > 0
+        expr: zkd_problem{code="login_trouble", own="true"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scheme }} logins on {{ $labels.instance }} fail or are at risk"
+          summary: "logins on {{ $labels.instance }} fail or are at risk"
           action: "run zkd config check CONFIG --connect on that host: it asks the directory or the provider"
           runbook: docs/runbooks/logins-fail.md
       - alert: ZkdAuditFails
@@ -343,37 +361,37 @@ groups:
           action: "the server log gives the reason; check the sink's disk or receiver"
           runbook: docs/runbooks/audit-log.md
       - alert: ZkdCertificateEnds
-        expr: zkd_certificate_expiry_seconds < 14 * 86400
+        expr: zkd_problem{code="certificate", own="true"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "a certificate in {{ $labels.file }} expires within two weeks"
-          action: "replace the certificate (zkd tls renew); no restart is needed"
+          summary: "a certificate of {{ $labels.instance }} expires within two weeks"
+          action: "zkd tls check shows the file; replace the certificate (zkd tls renew); no restart is needed"
           runbook: docs/tls.md#certificate-expiry
       - alert: ZkdRevocationList
-        expr: zkd_revocation_problems > 0 or increase(zkd_revocation_list_misses_total[10m]) > 0
+        expr: zkd_problem{code="revocation", own="true"} > 0 or increase(zkd_revocation_list_misses_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "a revocation list in {{ or $labels.file `the client trust store` }} is missing, expires soon, has expired, or names a certificate in the server's stores"
+          summary: "a revocation list of {{ $labels.instance }} is missing, expires soon, has expired, or names a certificate in the server's stores"
           action: "run zkd tls check CONFIG on that host, and install the list that it names, or that of the CA of the clients in client.tls_refused; no restart is needed"
           runbook: docs/tls.md#revocation
       - alert: ZkdFilesExposed
-        expr: zkd_exposed_files{right="read"} > 0
+        expr: zkd_problem{code="files_exposed", own="true"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "the server's files are world-readable"
+          summary: "any user can read or write the files of {{ $labels.instance }}"
           action: "run zkd doctor files CONFIG on that host: it prints the command that fixes the permissions"
           runbook: docs/security.md#files-and-keys
 
       # --- backups ---
       - alert: ZkdBackupOld
-        expr: zkd_backup_age_seconds > 26 * 3600
+        expr: zkd_problem{code="backup_old", own="true"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has had no successful backup for more than a day"
           action: "check that the timer or service is running; run zkd backup CONFIG to see the error"
           runbook: docs/runbooks/backup-fails.md
       - alert: ZkdBackupFails
-        expr: zkd_backup_failed > 0
+        expr: zkd_problem{code="backup_failed", own="true"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -402,7 +420,7 @@ groups:
           action: "run zkd backup verify CONFIG, and enable zkd-backup-verify@.timer"
           runbook: docs/runbooks/backup-fails.md
       - alert: ZkdBackupDamaged
-        expr: zkd_backup_verify_failed > 0
+        expr: zkd_problem{code="backup_damaged", own="true"} > 0
         labels: {severity: critical}
         annotations:
           summary: "the backup of {{ $labels.instance }} could not be restored"

@@ -51,10 +51,7 @@ class Encoder:
         return [metric for family in families for metric in self._family(family)]
 
     def _family(self, family: MetricFamily) -> Iterator[Metric]:
-        samples = [
-            ({family.label: key} if family.label else {}, value)
-            for key, value in family.samples.items()
-        ]
+        samples = [(family.labels(key), value) for key, value in family.samples.items()]
         if family.kind == "histogram":
             yield self._histogram(family, samples)
         elif family.kind == "summary":

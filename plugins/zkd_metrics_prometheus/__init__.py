@@ -84,7 +84,7 @@ def to_prometheus(family: MetricFamily) -> Metric:
     add = _ADD[family.kind]
     metric = _empty(family)
     for key, value in family.samples.items():
-        add(metric, {family.label: key} if family.label else {}, value)
+        add(metric, family.labels(key), value)
     return metric
 
 

@@ -53,7 +53,7 @@ def points(families: Sequence[MetricFamily]) -> Iterator[Point]:
     """Yield all values of the metrics."""
     for family in families:
         for key, value in family.samples.items():
-            labels = ((family.label, key),) if family.label else ()
+            labels = tuple(family.labels(key).items())
             if isinstance(value, SummaryValue):
                 yield Point(family.name + "_count", labels, value.count, True)
                 yield Point(family.name + "_sum", labels, value.sum, True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -18,7 +19,7 @@ from zkd.config.exposures import Exposure
 from zkd.ops.client.addresses import is_host
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis import checkup
-from zkd.ops.diagnosis.checkup import problems_in, reports_of
+from zkd.ops.diagnosis.examination import Examined
 from zkd.ops.diagnosis.tree_checks import (
     KEPT_EVERY,
     Comparison,
@@ -26,7 +27,6 @@ from zkd.ops.diagnosis.tree_checks import (
     compare_trees,
     servers_of,
 )
-from zkd.ops.local.members import Replies
 from zkd.ops.local.server_files import is_configuration
 from zkd.ops.reasons import one_line, reason_lists
 
@@ -73,8 +73,8 @@ def all_(target: Target, as_json: bool) -> None:
     The command includes `zkd doctor files` and `zkd doctor digest` where they apply, and changes
     nothing. On a member's host, it also shows the problems that all other members report.
 
-    Exit status: 0 if there are at most warnings, 1 if there are errors. A member that SERVER does
-    not name causes only warnings.
+    Exit status: 0 if there are at most warnings, 1 if there are errors. Every critical problem is
+    an error, but a member that SERVER does not name causes only warnings.
     """
     try:
         names, alone = servers_of(target), _ALONE
@@ -85,9 +85,11 @@ def all_(target: Target, as_json: bool) -> None:
     exposed = [] if local is None else checkup.wrong_permissions(local)
     if local is not None and not as_json:
         _print_files(local, exposed)
-    statuses = checkup.statuses_of(target, names)
-    reports = reports_of(target, statuses)
-    trees = compare_trees(target, names) if len(names) > 1 else None
+    with ThreadPoolExecutor(1) as thread:  # so that a hung server is waited for only once
+        comparing = thread.submit(compare_trees, target, names) if len(names) > 1 else None
+        found = checkup.checked(target, names)
+        trees = comparing.result() if comparing is not None else None
+    statuses, reports = found.statuses, found.replies
     if as_json:
         servers = [
             status.as_object() | reason_lists("faults", checkup.faults_of(status))
@@ -97,19 +99,21 @@ def all_(target: Target, as_json: bool) -> None:
         compared = None if trees is None else trees.as_object()
         members = [{"id": sid, **report} for sid, report in reports.answers.items()]
         others = {"members": members, "silent_members": reports.silent_json()}
+        others["problems"] = found.problems_json()
         options.print_json({"files": rows, "servers": servers, "digest": compared, **others})
     else:
         for server in statuses:
             faults, mode = checkup.faults_of(server), server.facts.get("mode", "in an unknown mode")
             say(f"{server.server}: {one_line(faults) or server.error or f'serving, {mode}'}")
-            for problem in server.problems():
-                if problem not in faults:
+            for problem in server.listed:
+                if problem.as_reason() not in faults:
                     say(f"  warning: {problem}")
-        _print_members(reports, named={status.member for status in statuses})
+        _print_members(found)
         if trees is not None:
             _print_trees(trees)
-    for line in reports.warnings():
-        tell(line)
+    for sid, silence in reports.silent.items():
+        if sid in found.verdict.unknown and not found.verdict.of(sid):
+            tell(f"warning: server {sid} did not answer: {silence.text}")
     if trees is None and statuses[0].facts.get("mode") in ("leader", "follower", "observer"):
         tell(alone)
     differ = trees is not None and trees.equal is False
@@ -182,13 +186,14 @@ def _print_files(server: Config, exposures: list[Exposure]) -> None:
         say(f"{server.data_dir}: the permissions are correct")
 
 
-def _print_members(reports: Replies, named: set[int | None]) -> None:
-    for sid, report in reports.answers.items():
-        if sid not in named:
-            state = "serving" if report["serving"] else "not serving"
-            say(f"server {sid}: {state}, {report['role'] or 'in an unknown mode'}")
-            for problem in problems_in(report):
-                say(f"  warning: {problem}")
+def _print_members(found: Examined) -> None:
+    """Print the members that SERVER does not name, and the remaining problems."""
+    for member in found.verdict.members:
+        if not member.is_asked and member.id in found.replies.answers:
+            state = "serving" if member.serving else "not serving"
+            say(f"server {member.id}: {state}, {member.role or 'in an unknown mode'}")
+    for problem in found.further():
+        say(f"warning: {problem}")
 
 
 def _print_trees(trees: Comparison) -> None:

@@ -15,7 +15,7 @@ from zkd.base.units import duration, size
 from zkd.cli import options, tables, terminal
 from zkd.ops.client.server_status import ServerStatus, all_healthy
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.checkup import awaited_statuses
+from zkd.ops.diagnosis import checkup
 from zkd.ops.ensemble.member import short_version
 
 TITLE_WIDTH = 22
@@ -38,13 +38,15 @@ PORT_CLOSED = (
 @click.command()
 @options.server(options.ANSWER_S)
 @options.wait(
-    "Wait up to this long until all servers accept writes.",
+    "Wait up to this long until all servers accept writes. Problems then do not affect the exit "
+    "status.",
     type=options.DURATION_OR_0,
     default="0s",
 )
 @options.as_json(
-    "Print a JSON object with the list servers. Each server has server, serving, writable, error "
-    "(why it is not serving or refuses writes), problems, processes and the rows of the table."
+    "Print a JSON object with the lists servers and problems. Each server has server, serving, "
+    "writable, error (why it is not serving or refuses writes), problems, processes and the rows "
+    "of the table."
 )
 def status(target: Target, wait: float, as_json: bool) -> None:
     """Show the state of running servers.
@@ -55,24 +57,30 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     that needs attention, such as a tree without room to grow, damaged data or an old backup.
 
     Several servers get a short table, with the reasons and problems below it. For all rows, name
-    one server or use --json.
+    one server or use --json. On a member's host, the problems of all other members follow.
 
     The command uses four-letter commands, so it also works with Apache ZooKeeper as far as the
     whitelist allows.
 
-    Exit status: 0 if clients can read and write on every server, otherwise 1. A leader with
-    leaderServes=no counts only if no other server is named.
+    Exit status: 0 if clients can read and write on every server that SERVER names, and none of them
+    has a critical problem; otherwise 1. Other members do not count. A leader with leaderServes=no
+    counts only if no other server is named.
     """
-    statuses = awaited_statuses(target, wait)
+    found = checkup.awaited(target, wait)
+    statuses = found.statuses
     if as_json:
-        options.print_json({"servers": [server.as_object() for server in statuses]})
+        servers = [server.as_object() for server in statuses]
+        options.print_json({"servers": servers, "problems": found.problems_json()})
     elif len(statuses) == 1:
         _print_details(statuses[0])
     else:
         _print_comparison(statuses)
     if not as_json and (closed := [one.server for one in statuses if one.is_port_closed]):
         terminal.say(f"{', '.join(closed)}: {PORT_CLOSED}")
-    raise SystemExit(0 if all_healthy(statuses) else 1)
+    for problem in () if as_json else found.further():
+        terminal.say(str(problem))
+    is_critical = not wait and any(map(checkup.critical, statuses))
+    raise SystemExit(0 if all_healthy(statuses) and not is_critical else 1)
 
 
 def _number(value: float) -> str:

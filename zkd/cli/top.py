@@ -173,6 +173,9 @@ def _title(figures: Figures, width: int, live: bool) -> Text:
 
 
 def _problems(figures: Figures, width: int) -> list[Text]:
+    if not figures.problems and figures.unknown_members:
+        ids = ", ".join(map(str, figures.unknown_members))
+        return [Text(f"No problems known; these servers do not report theirs: {ids}", "yellow")]
     if not figures.problems:
         return [Text("No problems", "green")]
     lines = []

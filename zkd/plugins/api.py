@@ -650,6 +650,7 @@ class MetricFamily:
     - `samples`: the values by label value. Without a label, the only key is "".
     - `label_is_public`: false if the label's values may name znodes, users, sessions or tenants.
     - `hidden_labels`: for a metric by namespace, the names that not every client can list in `/`.
+    - `label_parts`: if the label's values consist of parts between colons, the names of the parts.
     """
 
     name: str
@@ -659,6 +660,13 @@ class MetricFamily:
     samples: Mapping[str, Value] = field(default_factory=dict)
     label_is_public: bool = field(default=False, compare=False)
     hidden_labels: frozenset[str] = field(default=frozenset(), compare=False)
+    label_parts: tuple[str, ...] = field(default=(), compare=False)
+
+    def labels(self, key: str) -> dict[str, str]:
+        """Return the labels of the sample with this key, by their names."""
+        if self.label_parts:
+            return dict(zip(self.label_parts, key.split(":"), strict=True))
+        return {self.label: key} if self.label else {}
 
 
 INSTANCE: Final = "zkd.instance"

@@ -183,6 +183,23 @@ def elections(lab: Lab) -> None:
         until(lambda: sorted(ensemble.modes().values()) == ["follower", "follower", "leader"])
 
 
+@fault("MemberSlow", held="DiskSlow")
+def slow_member(lab: Lab) -> None:
+    """each commit of one follower's log takes 600 ms"""
+    ensemble = lab.ensemble()
+    restart_slowed(ensemble, followers(ensemble)[0], "log.before-commit=sleep:0.6")
+    client = writer(lab, ensemble.servers[ensemble.leader()])
+    lab.monitor()
+    lab.repeat(lambda: client.ask(wire.SET_DATA, SET), 0.1)
+
+
+@fault("Problem")
+def keeper_znode(lab: Lab) -> None:
+    """a client creates the znode /keeper"""
+    lab.client(lab.server()).ask(wire.CREATE, wire.create("/keeper", b"", wire.OPEN, 0))
+    lab.monitor()
+
+
 @fault("ProcessesRestart", held="Restarted")
 def restart_loop(lab: Lab) -> None:
     """a front-end is killed repeatedly, as when memory runs out"""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import graphlib
 import re
 import subprocess
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,9 @@ import yaml
 from tests.harness import monitoring
 from tests.harness.monitoring import CONF, RULE_FILES
 from tests.integration.alerts.faults import FAULTS
+from zkd.server.admin.standing import METRIC
 from zkd.telemetry.metrics.table import SECONDS, TABLE
+from zkd.telemetry.status.problems import OF_SERVICE
 
 ROOT = CONF.parent
 ALERTS = monitoring.alerts()
@@ -40,6 +43,16 @@ def pair(series: str, fires: str, quiet: str, **others: str) -> tuple[Series, Se
     return {series: fires, **others}, {series: quiet, **others}
 
 
+def problem(code: str, fires: str = "1xN", quiet: str = "1x9 0xN") -> tuple[Series, Series]:
+    """A problem of server 1, as that server and another one export it."""
+    labels = f'code="{code}",member="1",severity="warning"'
+    names = (
+        f'zkd_problem{{{labels},own="true"}}',
+        f'zkd_problem{{{labels},own="false",instance="b"}}',
+    )
+    return dict.fromkeys(names, fires), dict.fromkeys(names, quiet)
+
+
 def histograms(name: str, bound: str, fires: int, quiet: int) -> tuple[Series, Series]:
     return histogram(name, bound, fires), histogram(name, bound, quiet)
 
@@ -51,23 +64,22 @@ FOUR, THREE = "1x40 2x2 3x2 4x2 5xN", "1x40 2x2 3x2 4xN"
 
 CASES: dict[str, tuple[Series, Series]] = {
     "ZkdQuorumLost": pair("zkd_accepting_writes", "1x58 0xN", "1x59 0", up="1xN"),
-    "ZkdNoLeader": (
-        {"zkd_accepting_writes": "1x57 0xN", **SERVES},
-        {"zkd_leaderless_seconds_total": "0+30xN", "zkd_accepting_writes": "0x59 1", **SERVES},
-    ),
+    "ZkdNoLeader": problem("no_leader", "0x57 1xN", "1x59 0"),
     "ZkdMemberDown": pair("up", "1x54 0xN", "1x57 0xN", **SERVES),
     "ZkdLeaderFlaps": pair(
         "zkd_failovers_total", FOUR, THREE, leader_unavailable_time_count="0+1xN"
     ),
-    "ZkdFollowerLags": pair('zkd_follower_lag_txns{sid="2"}', "10001xN", "10000xN"),
+    "ZkdFollowerLags": problem("member_lags"),
+    "ZkdMemberSlow": problem("member_disk_slow", quiet="0x57 1xN"),
+    "ZkdProblem": problem("clock_skew", quiet="0x40 1xN"),
     "ZkdRestarted": pair('zkd_process_starts_total{process="peer"}', "1x50 2xN", "1x30 2xN"),
     "ZkdProcessesRestart": (
         {'zkd_process_starts_total{process="peer"}': "1x32 2 3 4 5xN"},
         {f'zkd_process_starts_total{{process="{n}"}}': "1x32 2 3 4xN" for n in range(8)},
     ),
-    "ZkdProcessHangs": pair("zkd_missing_processes", "0x56 1xN", "0x58 1xN"),
+    "ZkdProcessHangs": problem("process_silent", "0x56 1xN", "0x58 1xN"),
     "ZkdOutOfMemory": pair("zkd_oom_kills_total", "0x50 1xN", "1xN"),
-    "ZkdMemoryLow": pair("zkd_memory_used_bytes", "91xN", "89xN", zkd_memory_limit_bytes="100xN"),
+    "ZkdMemoryLow": problem("memory_low"),
     "ZkdMemoryPressure": (
         {'zkd_pressure_full_seconds_total{resource="memory"}': "0+4xN"},
         {'zkd_pressure_full_seconds_total{resource="io"}': "0+4xN"},
@@ -75,9 +87,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdTenantRefused": pair('zkd_tenant_watches_refused_total{tenant="t"}', "0+1xN", "0x48 9xN"),
     "ZkdTenantNearLimit": pair("zkd_tenant_bytes", "91xN", "89xN", zkd_tenant_bytes_limit="100xN"),
     "ZkdTenantThrottled": pair('zkd_tenant_waits_total{tenant="t"}', "0+31xN", "0+29xN"),
-    "ZkdOpenFilesLow": pair(
-        "open_file_descriptor_count", "801xN", "800xN", max_file_descriptor_count="1000xN"
-    ),
+    "ZkdOpenFilesLow": problem("files_low"),
     "ZkdWritesSlow": histograms(WRITES, "0.5", 11, 9),
     "ZkdDiskSlow": histograms("zkd_fsync_seconds", "0.1", 11, 9),
     "ZkdRequestsQueue": pair("outstanding_requests", "501xN", "0x50 1000xN"),
@@ -89,30 +99,27 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdManyEphemerals": pair("ephemerals_count", "100001xN", "100000xN"),
     "ZkdManyWatches": pair("watch_count", "500001xN", "500000xN"),
     "ZkdWatchStorm": pair("zkd_watch_events_total", "0+310000xN", "0+290000xN"),
-    "ZkdSequenceCeiling": pair('zkd_sequence_highest{path="/q"}', "1800000000xN", "1700000000xN"),
+    "ZkdSequenceCeiling": problem("sequence_ceiling"),
     "ZkdDiskFull": pair("zkd_disk_free_bytes", "2e9x59 9e6", "2e9x59 2e7"),
     "ZkdDiskFullSoon": pair("zkd_disk_full_seconds", "14000xN", "15000xN"),
-    "ZkdDiskLow": pair("zkd_disk_free_bytes", "1e9xN", "1.1e9xN"),
-    "ZkdStartWillBeSlow": pair("zkd_log_backlog_txns", "5000001xN", "5000000xN"),
+    "ZkdDiskLow": problem("disk_low"),
+    "ZkdStartWillBeSlow": problem("backlog"),
     "ZkdTreeDamaged": pair("zkd_tree_damage_total", "0x50 1xN", "1xN"),
     "ZkdDiverged": pair("zkd_divergences_total", "0x9 1xN", "1xN"),
-    "ZkdDataPutAside": pair("zkd_rescued_trees", "1xN", "1x9 0xN"),
+    "ZkdDataPutAside": problem("data_put_aside"),
     "ZkdHistoryShort": pair("zkd_history_shortfall_seconds", "60xN", "0x54 60xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
-    "ZkdLoginTrouble": pair('zkd_auth_trouble{scheme="ldap"}', "2xN", "0xN"),
+    "ZkdLoginTrouble": problem("login_trouble"),
     "ZkdAuditFails": pair('zkd_audit_dropped_total{sink="log"}', "0x50 1xN", "0x9 1xN"),
-    "ZkdRevocationList": pair('zkd_revocation_problems{file="/c"}', "1xN", "0xN"),
-    "ZkdCertificateEnds": pair('zkd_certificate_expiry_seconds{file="/c"}', "1.2e6xN", "1.3e6xN"),
-    "ZkdFilesExposed": (
-        {'zkd_exposed_files{right="read"}': "1xN"},
-        {'zkd_exposed_files{right="write"}': "1xN"},
-    ),
-    "ZkdBackupOld": pair("zkd_backup_age_seconds", "94000xN", "90000xN"),
-    "ZkdBackupFails": pair("zkd_backup_failed", "1xN", "0x40 1xN"),
+    "ZkdRevocationList": problem("revocation"),
+    "ZkdCertificateEnds": problem("certificate"),
+    "ZkdFilesExposed": problem("files_exposed"),
+    "ZkdBackupOld": problem("backup_old"),
+    "ZkdBackupFails": problem("backup_failed", "1xN", "0x40 1xN"),
     "ZkdBackupShort": pair("zkd_backup_shortfall_seconds", "60xN", "0xN"),
     "ZkdBackupAmbiguous": pair("zkd_backup_ambiguous", "1xN", "0xN"),
     "ZkdBackupUnverified": pair("zkd_backup_verify_age_seconds", "800000xN", "700000xN"),
-    "ZkdBackupDamaged": pair("zkd_backup_verify_failed", "1xN", "0xN"),
+    "ZkdBackupDamaged": problem("backup_damaged"),
     "ZkdAvailabilityBurns": pair("zkd_accepting_writes", "1x40" + " 0 1x4" * 4, "1x48 0 1xN"),
     "ZkdLatencyBurns": (
         histogram(WRITES, "0.05", 260) | {f'{WRITES}_bucket{{le="0.1"}}': "0+1000xN"},
@@ -183,19 +190,10 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
 
 
 @pytest.mark.needs("prometheus")
-def test_a_small_volume_is_judged_by_its_size(tmp_path: Path) -> None:
-    def volume(free: float, total: float, room: float) -> Series:
-        return {
-            'zkd_disk_free_bytes{directory="/a"}': f"{free}xN",
-            'zkd_disk_total_bytes{directory="/a"}': f"{total}xN",
-            "zkd_tree_room_bytes": f"{room}xN",
-            "up": "1xN",
-            "zkd_accepting_writes": "1xN",
-        }
-
-    low = {"small": volume(8e7, 2e8, 1e7), "log": volume(9e8, 1e11, 1e11)}
-    healthy = {"healthy": volume(1.6e8, 2e8, 1e8)}
-    promtool(tmp_path, low | healthy, firing([(name, "ZkdDiskLow") for name in low]))
+def test_a_problem_that_all_members_export_is_one_alert(tmp_path: Path) -> None:
+    series = problem("backup_failed")[0] | problem("member_cpu_slow")[0] | {"up": "1xN"}
+    counts = {'{alertname="ZkdBackupFails"}': 1.0, '{alertname="ZkdMemberSlow"}': 1.0}
+    promtool(tmp_path, {"a": series}, holds("count by (alertname) (ALERTS)", counts))
 
 
 @pytest.mark.needs("prometheus")
@@ -232,13 +230,22 @@ def test_a_burn_rate_is_the_bad_share_divided_by_the_budget(tmp_path: Path) -> N
 
 
 def test_rules_use_metrics_and_buckets_that_there_are() -> None:
-    known = {spec.name for spec in TABLE} | {"zkd_missing_processes"}
+    known = {spec.name for spec in TABLE} | {METRIC}
     suffixes = ("", "_bucket", "_count", "_total")
     for rule in monitoring.rules():
-        text = re.sub(r"\w+:[\w:]+|\w+\(|\w+ \([\w, ]+\)|group_left", "", rule["expr"])
+        text = re.sub(r'code=~?".*?"', "", rule["expr"])
+        text = re.sub(r"\w+:[\w:]+|\w+\(|\w+ \([\w, ]+\)|group_left", "", text)
         for name in re.findall(r"\b[a-z]+_\w+", text):
             assert any(name.removesuffix(suffix) in known for suffix in suffixes), name
         assert {float(bound) for bound in re.findall(r'le="(.*?)"', text)} <= set(SECONDS)
+
+
+def test_rules_use_codes_that_there_are() -> None:
+    groups = tomllib.loads((ROOT / "tests/project/codes.toml").read_text())
+    known = {*groups["errors"], *groups["problems"], *OF_SERVICE, "process_silent"}
+    for rule in monitoring.rules():
+        for codes in re.findall(r'code=~?"(.*?)"', rule["expr"]):
+            assert set(codes.split("|")) <= known
 
 
 @pytest.mark.parametrize("name", ALERTS)

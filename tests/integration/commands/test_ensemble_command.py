@@ -24,7 +24,7 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
         leader = ensemble.leader()
         status, text = run_zkd("ensemble", hosts)
         assert status == 0, text
-        assert max(map(len, text.splitlines())) <= 80
+        assert max(map(len, text.splitlines()[:5])) <= 80, "the table"
         assert re.findall(r"\d+", text.splitlines()[-1]) == ["3", "3", "1"]
         lost = next(sid for sid in (1, 2, 3) if sid != leader)
         ensemble.kill(lost)

@@ -161,7 +161,7 @@ def test_the_doctor_shows_all_members(
     three.client(1).create("/shop", bytes(950))
     own = servers[1]
     said = doctor_says(
-        lambda said: codes_in(said) == ["tenant_near_limit"] * 3, own.data_dir, "--json"
+        lambda said: codes_in(said) == ["tenant_near_limit"] * 4, own.data_dir, "--json"
     )
     found = json.JSONDecoder().raw_decode(said)[0]
     assert [one["server"] for one in found["servers"]] == [own.hosts]
@@ -169,7 +169,8 @@ def test_the_doctor_shows_all_members(
 
     def once_each(said: str) -> bool:
         warnings = re.findall("warning: (?!.*HOST:PORT).*", said)
-        return len(warnings) == 3 and all("shop" in one and "950" in one for one in warnings)
+        named = re.findall(r"(?m)^127\S*: serving", said)
+        return len(warnings) == len(named) and all("shop" in w and "950" in w for w in warnings)
 
     said = doctor_says(once_each, f"{own.hosts},{servers[2].hosts}")
     assert ("server 2:" in said, "server 3: serving, observer" in said) == (False, True)
@@ -206,7 +207,7 @@ def test_answers_continue_after_crashes_and_without_a_quorum(
     replies = until(lambda: (found := asked(servers[3])).silent[2].reason != "timeout" and found)
     assert (replies.answers, reasons(replies)) == ({1: 1, 3: 3}, {2: "unreachable"})
     assert replies.silent_json() == [{"id": 2, **replies.silent[2]._asdict()}]
-    lines = "server 1: not serving, looking", "warning: server 2 "
+    lines = "server 1: not serving, looking", "warning: Server 2 "
     doctor_says(lambda said: all(one in said for one in lines), servers[3].data_dir, status=1)
     servers[2]._settings["quorum.answers"] = "false"
     three.start(2)

@@ -13,19 +13,23 @@ from tests.harness.errors import assert_facts
 from tests.harness.waiting import WITHIN_S, until
 from zkd import testing
 from zkd.config import load
+from zkd.config.servers import parse_membership
 from zkd.ops.archive.callers import Caller
-from zkd.ops.diagnosis.checkup import problems_in
+from zkd.ops.ensemble.reports import QUESTION, of_replies
+from zkd.ops.ensemble.verdict import judge
 from zkd.ops.local import authors, views
 from zkd.ops.local.member_shapes import BY_ARGUMENTS, SHAPES
 from zkd.ops.local.members import Replies, Silence, ask, checked
 from zkd.ops.local.processes import folder_of_server
 from zkd.server.admin.console import ensemble_routes
 from zkd.server.admin.member_answers import TOPICS
+from zkd.server.admin.standing import samples_of
 from zkd.telemetry.status.connections import ORDERS, Paging
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms
 from zkd.telemetry.status.events import text_for
 
 OTHER_VALUES = (None, True, -1, 1 << 70, 1.5, float("inf"), "x", [], [1], {}, {"later": 1})
+TWO = "server.1=a:1:2\nserver.2=b:1:2"
 SETTINGS = {"tenant.shop.paths": "/shop", "tenant.shop.bytes": 1000, "slow.request.ms": 0}
 
 
@@ -71,10 +75,13 @@ def read_callers(asker: views.Ask, zxid: int, _: int) -> None:
 
 
 def read_facts(asker: views.Ask, *_: int) -> None:
-    replies = asker("facts", {"problems": True})
-    ensemble_routes.with_own_report({}, 2, replies, has_leader=True)
+    replies = asker(*QUESTION)
+    ensemble_routes.with_own_report({}, 2, replies)
     for answer in replies.answers.values():
-        set(answer["client_addresses"]) | {one.page for one in problems_in(answer)}
+        set(answer["client_addresses"])
+    verdict = judge(list(of_replies(replies).values()), parse_membership(TWO))
+    samples_of(verdict, 1)
+    json.dumps([one.as_object() for one in verdict.problems()], allow_nan=False)
 
 
 def read_contacts(asker: views.Ask, *_: int) -> None:

@@ -347,10 +347,8 @@ def test_data_that_old_volumes_have_outvoted_are_put_aside_and_come_back():
         go_back(ensemble, (2, 3), lambda: create(one, "/lost"))
         assert "/lost" not in seen(one.port)
         assert metric(one.port, "zkd_rescued_trees") == 1
-        assert (
-            "rescued-"
-            in json.loads(zkd("status", one.hosts, "--json"))["servers"][0]["problems"][0]
-        )
+        printed = zkd_process("status", one.hosts, "--json", status=1).stdout
+        assert "rescued-" in json.loads(printed)["servers"][0]["problems"][0]
         (line,) = [one for one in one.log.read_text().splitlines() if "data_put_aside" in one]
         command = re.search(r"`zkd (restore .*?)`", line)[1]
         zkd(*command.replace("CONFIG", str(config_of(one))).split())

@@ -73,7 +73,7 @@ def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_z
         status, printed = run_zkd("shell", "-s", server.hosts, "create", "/more")
         assert (status, NO_SPACE_MEND in printed) == (1, True)
         status, printed = run_zkd("status", server.hosts, "--json")
-        assert status == 0
+        assert status == 1
         problem = json.loads(printed)["servers"][0]["problems"][0]
         assert_facts(problem, "tree", "this server")
         assert "Code: tree_full" in four_letters(server.port, "srvr")

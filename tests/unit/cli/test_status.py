@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 
@@ -130,15 +131,15 @@ STATES: dict[str, tuple[dict[str, str], int, list[str], str]] = {
         1, ["no_leader"], "This instance is not currently serving requests: no leader",
     ),
     "one process is silent": (
-        {"srvr": f"{SRVR}Missing process: storage\n"}, 0, ["process_silent"], "storage"
+        {"srvr": f"{SRVR}Missing process: storage\n"}, 1, ["process_silent"], "storage"
     ),
     "no descriptors": (
         {"srvr": SRVR, "mntr": "zk_open_file_descriptor_count\t99\n"
                                "zk_max_file_descriptor_count\t100\n"},
-        0, ["files_low"], "100",
+        1, ["files_low"], "100",
     ),
     "damaged tree": (
-        {"srvr": SRVR, "mntr": "zk_zkd_tree_damage_total\t3\n"}, 0, ["tree_damaged"], "`zkd check`"
+        {"srvr": SRVR, "mntr": "zk_zkd_tree_damage_total\t3\n"}, 1, ["tree_damaged"], "`zkd check`"
     ),
     "clients are refused": (
         {"srvr": SRVR, "mntr": "zk_connection_rejected\t7\nzk_throttled_ops\t5\n"},
@@ -153,17 +154,18 @@ STATES: dict[str, tuple[dict[str, str], int, list[str], str]] = {
 
 @pytest.mark.parametrize("state", STATES)
 def test_what_is_said_of_a_server_that_does_not_do_all(
-    state: str, capsys: pytest.CaptureFixture[str]
+    state: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(checkup, "BUSY_S", 0.01)
     answers, status, codes, fact = STATES[state]
     with answering(answers) as address:
         assert cli.main(["status", address]) == status
         shown = capsys.readouterr().out
         assert cli.main(["status", address, "--json"]) == status
     (server,) = json.loads(capsys.readouterr().out)["servers"]
-    assert ([server["code"]] if status else server["problems_codes"]) == codes
+    assert ([server["code"]] if server["error"] else server["problems_codes"]) == codes
     assert_facts(shown, fact, server["error"] or "", *server.get("problems", ()))
-    assert ("no writes" in shown) == (server["serving"] and bool(status))
+    assert ("no writes" in shown) == (server["serving"] and bool(server["error"]))
 
 
 def test_the_advice_for_an_old_server_covers_all_members(
@@ -218,10 +220,27 @@ def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None
     looks = iter([False, False, True])
     monkeypatch.setattr(checkup, "LOOK_AGAIN_S", 0.0)
     monkeypatch.setattr(
-        checkup, "inquire", lambda server, *_: server_status.ServerStatus(server, next(looks))
+        server_status, "inquire", lambda server, *_: server_status.ServerStatus(server, next(looks))
     )
     assert cli.main(["status", "-s", f"127.0.0.1:{free_port()}", "--wait", "60"]) == 0
     assert next(looks, None) is None
+
+
+@pytest.mark.parametrize("command", ["status", "doctor"])
+def test_a_process_that_is_late_once_fails_no_command(
+    command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = {"srvr": f"{SRVR}Missing process: storage\n"}
+    inquire = server_status.inquire
+
+    def inquire_once(*arguments: Any) -> server_status.ServerStatus:
+        found = inquire(*arguments)
+        answers["srvr"] = SRVR
+        return found
+
+    monkeypatch.setattr(server_status, "inquire", inquire_once)
+    with answering(answers) as address:
+        assert cli.main([command, address]) == 0
 
 
 @pytest.mark.parametrize(
@@ -233,7 +252,7 @@ def test_it_waits_until_a_server_serves(monkeypatch: pytest.MonkeyPatch) -> None
         ("zk_zkd_tree_damage_total\t3\nzk_zkd_backup_age_seconds\tInfinity\n", "`zkd check`", 1),
     ],
 )
-def test_problems_keep_the_released_exit_statuses(
+def test_no_problem_fails_the_wait_of_a_rolling_restart(
     mntr: str, said: str, doctor: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with answering({"srvr": SRVR, "mntr": mntr}) as address:

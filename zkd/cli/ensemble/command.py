@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -15,9 +16,11 @@ from zkd.cli.tables import plain, width_of
 from zkd.ops.client.addresses import DEFAULT_PORT
 from zkd.ops.client.server_status import all_healthy
 from zkd.ops.client.target import Target
+from zkd.ops.diagnosis.examination import examine_members
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import survey
+from zkd.telemetry.status.problems import Problem
 
 
 class _StatusByDefault(options.Group):
@@ -51,14 +54,15 @@ def status(target: Target, as_json: bool) -> None:
     latency. A zkd server reports Disk to other hosts only if 4lw.commands.whitelist includes
     `conf`.
 
-    Exit status: 0 if clients can read and write on every member, otherwise 1. The reasons are
-    printed below the table. A leader with leaderServes=no does not count.
+    Exit status: 0 if clients can read and write on every member, otherwise 1. The reasons and
+    all problems are printed below the table. A leader with leaderServes=no does not count.
     """
     surveyed = survey(target.server, target)
+    found = examine_members(target, surveyed)
     if as_json:
-        options.print_json(as_object(surveyed))
+        options.print_json(as_object(surveyed) | {"problems": found.problems_json()})
     else:
-        print_table(surveyed)
+        print_table(surveyed, found.further())
     raise SystemExit(0 if all_healthy([member.status for member in surveyed.members]) else 1)
 
 
@@ -77,11 +81,6 @@ FEED_TITLES = ("Region", "From", "Age")
 """Further columns, if the ensemble has regions or an observer is cut off. `From` is the member that
 feeds this member, and `Age` the age of its data."""
 _NUMBERS = frozenset({"", "Lag", "Epoch", "ms", "Clients", "Disk", "From", "Age"})
-
-TWO_LEADERS = (
-    "there are several leaders, and their data may differ: stop the leaders whose configuration "
-    "lists other members"
-)
 
 
 def row(member: MemberInfo) -> list[str]:
@@ -131,8 +130,9 @@ def short_size(count: int) -> str:
     return f"{value:.0f}{unit}" if value >= 10 or not unit else f"{value:.1f}{unit}"
 
 
-def remarks(ensemble: Survey) -> list[str]:
-    """Return the problems of single members, then the number of members that may be lost."""
+def remarks(ensemble: Survey, further: Sequence[Problem] = ()) -> list[str]:
+    """Return the problems of single members, the `further` problems of the verdict, and the number
+    of members that may be lost."""
     lines = [
         f"{member.name}: {text}"
         for member in ensemble.members
@@ -144,8 +144,7 @@ def remarks(ensemble: Survey) -> list[str]:
             if ensemble.membership.servers
             else "no server reported the other members: specify the CONFIG of a member"
         )
-    if len(ensemble.leaders) > 1:
-        lines.append(f"{TWO_LEADERS}: {', '.join(leader.name for leader in ensemble.leaders)}")
+    lines += map(str, further)
     if ensemble.membership.servers:
         lines.append(summary(ensemble))
     return lines
@@ -184,7 +183,7 @@ def as_object(ensemble: Survey) -> dict[str, Any]:
     }
 
 
-def print_table(ensemble: Survey) -> None:
+def print_table(ensemble: Survey, further: Sequence[Problem] = ()) -> None:
     """Print the members and the remarks. Only a terminal gets long names folded."""
     from rich.console import Console
     from rich.table import Table
@@ -207,5 +206,5 @@ def print_table(ensemble: Survey) -> None:
     if not console.is_terminal:
         console.width = width_of(console, table)
     console.print(table)
-    for text in remarks(ensemble):
+    for text in remarks(ensemble, further):
         console.print(plain(text), soft_wrap=True)

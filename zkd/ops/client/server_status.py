@@ -32,7 +32,7 @@ from zkd.ops.client.words import (
     values_in,
 )
 from zkd.ops.reasons import reason_lists
-from zkd.telemetry.status.problems import Problem, Symptoms, problems
+from zkd.telemetry.status.problems import OF_SERVICE, Problem, Symptoms, problems
 from zkd.telemetry.status.reasons import (
     LEADER_ONLY,
     PROBLEM,
@@ -68,8 +68,6 @@ _OR_REVOKED = f"or a CA of this client's certificate is revoked; {_SEE_LOG}"
 _NO_TLS = "WRONG_VERSION_NUMBER"
 WITHIN_S = 1.0
 TLS, HTTP = "TLS", "HTTP"
-OF_SERVICE = frozenset(("no_answer", "no_leader", "not_serving", "writes_wait", "disk_full"))
-"""The problems that `ServerStatus.error` states: why a server takes no clients or no writes."""
 
 
 @dataclass(slots=True)
@@ -94,7 +92,7 @@ class ServerStatus:
     is_port_closed: bool = False
     """Whether the host has answered that nothing listens on this port."""
     symptoms: Symptoms = field(default_factory=Symptoms)
-    """The readings from which `facts["problems"]` was derived."""
+    """The readings from which the server's own problems are derived."""
     waits: bool = False
     """Whether the server has answered that it does not serve."""
     blocker: Reason = NO_REASON
@@ -102,8 +100,9 @@ class ServerStatus:
     other_id: int | None = None
     """The member that has answered at the address of the member that was asked."""
     member: int | None = None
-    reported: list[Problem] = field(default_factory=list)
-    """The server's ID, and the further problems that it has reported through another member."""
+    """The server's ID, once the verdict on its ensemble has it."""
+    listed: Sequence[Problem] = ()
+    """The problems in `facts["problems"]`."""
 
     @property
     def usable(self) -> bool:
@@ -124,17 +123,12 @@ class ServerStatus:
         """Record why clients cannot read or write at this server."""
         self.code, self.error = code, error
 
-    def observed(self) -> list[Problem]:
-        """Return the problems in `symptoms`, without those that `error` states."""
-        return [problem for problem in problems(self.symptoms) if problem.code not in OF_SERVICE]
-
-    def problems(self) -> list[Reason]:
-        """Return the observed problems, followed by those in `reported`."""
-        return [problem.as_reason() for problem in (*self.observed(), *self.reported)]
-
-    def list_problems(self) -> None:
-        """Bring `facts["problems"]` up to date with `problems`."""
-        self.facts |= reason_lists("problems", self.problems())
+    def list_problems(self, found: Sequence[Problem]) -> None:
+        """Set the server's problems, without those that `error` states."""
+        stated = OF_SERVICE if self.serving or self.waits else {"no_answer"}
+        self.listed = [problem for problem in found if problem.code not in stated]
+        if self.listed or self.serving:
+            self.facts |= reason_lists("problems", [one.as_reason() for one in self.listed])
 
     def as_object(self) -> dict[str, Any]:
         head = {"server": self.server, "serving": self.serving, "error": self.error}
@@ -154,7 +148,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
     status.symptoms = _symptoms(status, srvr, mntr)
     if status.serving:
         status.facts["writable"] = not status.error
-        status.list_problems()
+        status.list_problems(problems(status.symptoms))
     return status
 
 

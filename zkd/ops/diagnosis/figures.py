@@ -10,13 +10,15 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
+from zkd.config.servers import Membership
 from zkd.ops.diagnosis.readings import Reading
 from zkd.ops.ensemble.member import MemberInfo
+from zkd.ops.ensemble.reports import MemberReport, of_symptoms
+from zkd.ops.ensemble.verdict import Verdict, judge
 from zkd.ops.local.views import Load
-from zkd.ops.reasons import reason_fields
 from zkd.telemetry.metrics.render import percentile_ms
 from zkd.telemetry.status.events import TimelineEvent
-from zkd.telemetry.status.problems import Problem, problems
+from zkd.telemetry.status.problems import Problem, Symptoms
 from zkd.telemetry.status.top import TopLists
 
 EVENTS_MAX: Final = 20
@@ -66,6 +68,8 @@ class Figures:
     clients: dict[str, str]
     slow_requests: list[TimelineEvent]
     events: list[TimelineEvent]
+    unknown_members: list[int] = field(default_factory=list)
+    """The members whose own problems are not known."""
     included_members: list[int] = field(default_factory=list)
     """The members in `top`, `clients`, `slow_requests` and `events`; empty for only this server."""
     silent_members: list[dict[str, Any]] = field(default_factory=list)
@@ -75,8 +79,17 @@ class Figures:
         return asdict(self) | {"problems": [problem.as_object() for problem in self.problems]}
 
 
+@dataclass(frozen=True, slots=True)
+class Members:
+    """The last known state of the ensemble; empty until it has been asked, and without one."""
+
+    members: Sequence[MemberInfo] = ()
+    reports: Sequence[MemberReport] = ()
+    membership: Membership = field(default_factory=Membership)
+
+
 def figures_of(
-    server: str, before: Reading, now: Reading, members: Sequence[MemberInfo], time_ms: int
+    server: str, before: Reading, now: Reading, ensemble: Members, time_ms: int
 ) -> Figures:
     """Compute the rates and percentiles between two readings; all else is from the later one."""
     if before.processes != now.processes:
@@ -94,17 +107,15 @@ def figures_of(
     rates = {"watch_events_per_s": values["watch_events_per_second"]}
     if (writes.per_second or 0) >= WRITES_MIN:
         rates |= {"write_p95_ms": writes.p95_ms, "fsync_p99_ms": fsyncs.p99_ms}
-    states = [
-        _state(member, member.id == now.server_id or member.status.server == server)
-        for member in members
-    ]
+    verdict = _verdict(server, now, replace(now.symptoms, rates=rates), ensemble)
+    members = ensemble.members
     return Figures(
         server=server,
         time_ms=time_ms,
         role=now.role,
         server_id=now.server_id,
         zxid=now.zxid,
-        problems=problems(replace(now.symptoms, rates=rates, members=states)),
+        problems=verdict.problems(),
         members=[
             {
                 "id": member.id,
@@ -122,7 +133,19 @@ def figures_of(
         clients=now.clients,
         slow_requests=now.slow[::-1][:EVENTS_MAX],
         events=list(now.symptoms.events[::-1][:EVENTS_MAX]),
+        unknown_members=verdict.unknown,
     )
+
+
+def _verdict(server: str, now: Reading, seen: Symptoms, ensemble: Members) -> Verdict:
+    """Judge the ensemble with the present reading of the shown server."""
+    at_address = (one.id for one in ensemble.members if one.status.server == server)
+    own_id = now.server_id or next(at_address, None)
+    reports = {one.id: replace(one, is_asked=False) for one in ensemble.reports}
+    if own_id not in reports:
+        return judge([of_symptoms(None, seen)], Membership())
+    reports[own_id] = replace(of_symptoms(own_id, seen), lag=reports[own_id].lag)
+    return judge(list(reports.values()), ensemble.membership)
 
 
 def with_load(figures: Figures, load: Load) -> Figures:
@@ -148,22 +171,6 @@ def _role(member: MemberInfo) -> str:
     """Return a member's role, which is empty if it does not serve. The role is unknown if the
     server lines name no client ports, and another member answers at the guessed address."""
     return member.mode if member.status.other_id is None else UNKNOWN
-
-
-def _state(member: MemberInfo, is_own: bool) -> dict[str, Any]:
-    """Return the fields of a member that `Symptoms.members` needs."""
-    role = _role(member) or ("looking" if member.waits else "down")
-    return {
-        "id": member.id,
-        "self": is_own,
-        "voter": member.votes,
-        "role": role,
-        "serving": None if role == UNKNOWN else member.status.serving,
-        **reason_fields("reason", member.status.blocker),
-        "lag": member.lag,
-        "disk_free_bytes": member.status.facts.get("disk_free_bytes"),
-        "disk_total_bytes": member.status.facts.get("disk_total_bytes"),
-    }
 
 
 def _of_processes(reading: Reading, metric: str) -> list[str]:

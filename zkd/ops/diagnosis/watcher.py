@@ -10,11 +10,11 @@ from threading import Event, Thread
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.ops.client.access import Access
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.figures import Figures, figures_of, with_load
+from zkd.ops.diagnosis.examination import reports_of_members
+from zkd.ops.diagnosis.figures import Figures, Members, figures_of, with_load
 from zkd.ops.diagnosis.readings import Reading, ServerReader
-from zkd.ops.ensemble.member import MemberInfo, Survey
+from zkd.ops.ensemble.member import Survey
 from zkd.ops.ensemble.survey import asked_again, survey
 from zkd.ops.local import views
 
@@ -55,27 +55,25 @@ class Polled(ABC):
 class PolledMembers(Polled):
     """The last known state of each member."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, target: Target) -> None:
         super().__init__(ASK_EVERY_S)
-        self._access = access
+        self._target = target
         self._ensemble: Survey | None = None
         self._list_at = 0.0
-
-    @property
-    def known(self) -> list[MemberInfo]:
-        """The members; empty until they have been asked, and for a server without an ensemble."""
-        members = self._ensemble.members if self._ensemble is not None else []
-        return [member for member in members if member.line is not None]
+        self.known = Members()
 
     def _ask(self) -> None:
+        target = self._target
         with suppress(OperatorError):
-            if time.monotonic() >= self._list_at:
-                ensemble = survey(self._access.server, self._access)
-                if ensemble.membership.servers:
-                    self._ensemble, self._list_at = ensemble, time.monotonic() + LIST_EVERY_S
-                    return
-            if self._ensemble is not None:
-                self._ensemble = asked_again(self._ensemble, self._access)
+            is_due = time.monotonic() >= self._list_at
+            ensemble = survey(target.server, target) if is_due else None
+            if ensemble is not None and ensemble.membership.servers:
+                self._ensemble, self._list_at = ensemble, time.monotonic() + LIST_EVERY_S
+            elif self._ensemble is not None:
+                ensemble = self._ensemble = asked_again(self._ensemble, target)
+            if ensemble is not None:
+                members = [member for member in ensemble.members if member.line is not None]
+                self.known = Members(members, *reports_of_members(target, ensemble))
 
 
 class Loads(Polled):

@@ -7,6 +7,7 @@ nothing. An answer may have more fields than its shape, because later releases a
     [shape]           a list of any length
     (shape, shape)    a list of exactly these items
     OrNull(shape)     null, or that shape
+    Added(shape)      a field that an earlier release leaves out
     a function        a value for which it is true
 """
 
@@ -26,6 +27,13 @@ _LIMIT: Final = 1 << 64
 @dataclass(frozen=True, slots=True)
 class OrNull:
     """A shape that also admits null. Its field must be present nevertheless."""
+
+    shape: Shape
+
+
+@dataclass(frozen=True, slots=True)
+class Added:
+    """The shape of a field that may be missing, and may be null."""
 
     shape: Shape
 
@@ -131,13 +139,20 @@ _BACKUPS: Final = {
 }
 
 
+_GAUGES: Final = {
+    "write": OrNull(_number), "disk": OrNull(_number), "cpu": OrNull(_number),
+    "lags": _durations, "round_trips": _durations,
+}  # fmt: skip
+
+
 def _facts(asked: Mapping[str, Any]) -> Shape:
     shape: dict[str, Shape] = dict(_FACTS)
     if asked.get("role") or asked.get("problems"):
         shape |= {"role": OrNull(_text), "serving": OrNull(_flag)}
-        shape |= (
-            {"problems": [_PROBLEM]} if asked.get("problems") else LOAD | {"zxid": OrNull(_long)}
-        )
+        more = LOAD | {"zxid": _long, "leader_id": _whole, "gauges": _GAUGES, "membership": _text}
+        shape |= {name: Added(part) for name, part in more.items()}
+    if asked.get("problems"):
+        shape["problems"] = [_PROBLEM]
     return shape
 
 
@@ -196,7 +211,7 @@ def _fault(value: Any, shape: Shape) -> str | None:
     """The path from a value to its first wrong part, followed by what is wrong."""
     if callable(shape):
         return None if shape(value) else " has an unexpected value"
-    if isinstance(shape, OrNull):
+    if isinstance(shape, OrNull | Added):
         return None if value is None else _fault(value, shape.shape)
     if isinstance(shape, dict):
         return _fault_of_object(value, shape) if type(value) is dict else " is not an object"
@@ -205,7 +220,8 @@ def _fault(value: Any, shape: Shape) -> str | None:
 
 def _fault_of_object(value: dict[str, Any], shape: dict[str, Shape]) -> str | None:
     for name, part in shape.items():
-        if fault := _fault(value[name], part) if name in value else " is missing":
+        is_there = name in value or isinstance(part, Added)
+        if fault := _fault(value.get(name), part) if is_there else " is missing":
             return f".{name}{fault}"
     return None
 

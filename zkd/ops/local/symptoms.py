@@ -16,6 +16,7 @@ from zkd.ops.backup.status import failed_backups
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.problems import Symptoms
+from zkd.telemetry.status.reasons import LATE
 
 
 def read_symptoms(
@@ -30,8 +31,9 @@ def read_symptoms(
     Only a caller whose user may read `data_dir` sets `with_secrets`."""
     peer: Mapping[str, Any] = state.peer or {}
     return Symptoms(
-        serving=peer.get("serving", not state.blocker.text),
+        serving=peer.get("serving", not state.blocker.text) and state.blocker.code != LATE.code,
         role=peer.get("mode", ""),
+        leader_id=peer.get("leader_id"),
         disk_full=state.storage is not None and state.storage["full"],
         reason=state.blocker,
         kept=state.kept,

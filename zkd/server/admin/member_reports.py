@@ -15,7 +15,7 @@ from zkd.config import Config
 from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
 from zkd.ops.backup.status import summary
-from zkd.ops.local.symptoms import read_symptoms
+from zkd.ops.ensemble.reports import Gauges
 from zkd.ops.local.tenants import tenants_in
 from zkd.ops.reasons import reason_fields
 from zkd.server.admin.author_collector import AuthorCollector
@@ -75,13 +75,13 @@ def backups(state: MemberState, _: Any) -> dict[str, Any]:
     return {"time_ms": now_ms, **report}
 
 
-# -- the topic "facts": for the cards of the console and for `zkd doctor` --------------------------
+# -- the topic "facts": for the verdict and the cards of the console -------------------------------
 
 
 def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
     """Return the time, the version, the console and client addresses, and the fullest disk.
-    The argument `role` adds `role`, `serving` and the load. The argument `problems` adds `role`,
-    `serving` and `problems`, at the cost of all metrics."""
+    The argument `role` adds `role`, `serving` and the load. The argument `problems` adds these and
+    all else that the verdict needs, at the cost of all metrics."""
     config = state.config
     report: dict[str, Any] = {
         "version": full_version().partition(",")[0],
@@ -90,21 +90,21 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         **fullest_disk(config),
     }
     if isinstance(arguments, dict) and arguments.get("problems"):
-        answers = state.queries.wait(Statistics(["metrics"])).by_name
-        metrics = merge(answer.get("metrics", {}) for answer in answers.values())
-        gathered = Gathered.of(answers, config.frontends)
-        seen = read_symptoms(gathered, metrics, state.views.timeline.get(0.0), config.data_dir)
-        report |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
-        report["problems"] = list(map(asdict, problems(seen)))
+        gathered, seen = state.views.standing.own()
+        report |= _load(gathered) | {
+            "serving": bool(seen.role) and seen.serving,
+            "problems": list(map(asdict, problems(seen))),
+            "gauges": asdict(Gauges.of(seen.metrics)),
+            "membership": config.membership.text() if config.distributed else None,
+        }
     elif isinstance(arguments, dict) and arguments.get("role"):
-        report |= _load(state)
+        report |= _load(Gathered.of(state.queries.wait(Statistics()).by_name, config.frontends))
     return report | {"time_ms": int(time.time() * 1000)}
 
 
-def _load(state: MemberState) -> dict[str, Any]:
+def _load(seen: Gathered) -> dict[str, Any]:
     """The role and the figures of `srvr`, which a member without a plain client port does not show
     to the other consoles."""
-    seen = Gathered.of(state.queries.wait(Statistics()).by_name, state.config.frontends)
     peer: Mapping[str, Any] = seen.peer or {}
     frontends = seen.answered
     return {
@@ -114,7 +114,7 @@ def _load(state: MemberState) -> dict[str, Any]:
         "zxid": peer.get("zxid"),
         "connections": sum(f["connection_count"] for f in frontends) if frontends else None,
         "latency_ms": latencies(frontends)[1] if frontends else None,
-    } | {name: peer.get(name) for name in ("uptime_ms", "fed_by", "data_age_seconds")}
+    } | {name: peer.get(name) for name in ("leader_id", "uptime_ms", "fed_by", "data_age_seconds")}
 
 
 def console_url(config: Config, port: int, *, local: bool = False) -> str | None:

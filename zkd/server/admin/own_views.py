@@ -27,6 +27,7 @@ from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.console.monitor import Monitor
+from zkd.server.admin.standing import Standing
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import Dump, merge
 from zkd.telemetry.status.connections import Connection, Paging
@@ -55,6 +56,7 @@ class OwnViews:
         self._queries = queries
         self.frontends = FrontEnds(config, queries)
         self.monitor = Monitor(config, queries)
+        self.standing = Standing(config, queries, self.monitor)
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)

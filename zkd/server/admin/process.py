@@ -337,7 +337,8 @@ class Admin:
         dumps = self.sums.complete(answers.by_name)
         others = observers.metrics() if (observers := self.observers) is not None else []
         usual = process_families(dumps, os.getppid(), self.child.server_started)
-        found = as_families(dumps, len(answers.missing), [*usual, *others])
+        verdict = self.views.standing.metric(answers.by_name)
+        found = as_families(dumps, len(answers.missing), [*usual, *verdict, *others])
         answering = [name for name in self.views.frontends.names if name in answers.by_name]
         return with_hidden_namespaces(found, partial(self.views.frontends.listed, answering[:1]))
 

@@ -1,9 +1,9 @@
-"""The rules that detect problems in a server and its ensemble. Pure.
+"""The rules that detect the problems of one server. Pure.
 
-`zkd status`, `zkd top`, `zkd doctor` and the console all use these rules, with the readings of
-zkd/ops/local/symptoms.py. Four-letter commands give fewer readings, and a rule whose reading is
-missing reports nothing. The thresholds are the same as in conf/alerts.yaml and
-conf/objectives.yaml, but they apply without a delay.
+They use the readings of zkd/ops/local/symptoms.py. Four-letter commands give fewer readings, and a
+rule whose reading is missing reports nothing. zkd/ops/ensemble/verdict.py joins the members'
+problems for all views and for the alerts. The limits on rates and events are the same as in the
+rules of conf/ that look at a longer time.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from zkd.base.attempts import Attempts
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.releases import UPGRADE_NEXT
 from zkd.base.units import duration, size
-from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
-from zkd.telemetry.status.health import LAG_MAX
-from zkd.telemetry.status.reasons import LEADER_ONLY, OWN_FAILURES, STALE, STEPS
+from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, OWN_FAILURES, STALE, STEPS
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.events import TimelineEvent
 
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
+OF_SERVICE: Final = frozenset(("no_answer", "no_leader", "not_serving", "writes_wait", "disk_full"))
+"""The problems that say why a server takes no clients or no writes."""
 DISK_LOW_BYTES: Final = 1 << 30
 FREE_SHARE: Final = 0.05
 ROOM_SHARE: Final = 0.1
@@ -90,10 +90,13 @@ class Problem:
     action: str
     runbook: str | None
     member: int | None = None
+    """The member that it is about. A rule sets this only for another member than the reporter."""
     since_ms: int | None = None
     """The Unix time at which an outage began, if it is known."""
     reason_code: str | None = None
     """The code that the server gives for this problem in `srvr`, if any."""
+    reporter: int | None = None
+    """The member that has found the problem by itself. Only the verdict sets this."""
 
     def as_reason(self) -> Reason:
         """Return the problem with its most specific code."""
@@ -119,6 +122,7 @@ class Symptoms:
     answers: bool = True
     serving: bool = True
     role: str = ""
+    leader_id: int | None = None
     disk_full: bool = False
     reason: Reason = NO_REASON
     """Why the server does not answer, does not serve, or makes writes wait."""
@@ -133,8 +137,6 @@ class Symptoms:
     """A merged dump of the metrics, or the numbers of `mntr` by their names without `zk_`."""
     rates: Mapping[str, float | None] = field(default_factory=dict)
     """The present rates and percentiles that RATE_LIMITS names."""
-    members: Sequence[Mapping[str, Any]] = ()
-    """The members, with the fields that they have in the console's overview."""
     events: Sequence[TimelineEvent] = ()
     time_ms: int = 0
     """The Unix time of the reading, from which the ages of `events` are counted."""
@@ -148,8 +150,8 @@ class Symptoms:
 
 def problems(symptoms: Symptoms) -> list[Problem]:
     """Return all problems that the symptoms show, the critical ones first."""
-    rules = (_of_service, _of_data, _of_members, _of_logins, _of_resources, _of_backups,
-             _of_audit, _of_tasks, _of_limits, _of_load)  # fmt: skip
+    rules = (_of_service, _of_data, _of_logins, _of_resources, _of_backups, _of_audit,
+             _of_tasks, _of_limits, _of_load)  # fmt: skip
     found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
@@ -172,6 +174,10 @@ def _of_reason(seen: Symptoms) -> Iterator[Problem]:
         text = f"This server refuses all clients{because}"
         action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
         yield Problem(CRITICAL, "not_serving", text, action, None)
+    elif seen.reason.code == LATE.code:
+        text = f"This server has sent its clients to the other members{because}"
+        action = "Check its disk, its network and its CPU."
+        yield Problem(CRITICAL, "not_serving", text, action, "slow-writes")
     elif not seen.serving and seen.reason.code and seen.reason.code not in STEPS:
         text = f"This server cannot serve clients{because}"
         yield Problem(CRITICAL, "not_serving", text, "Correct the cause.", "does-not-start")
@@ -195,6 +201,10 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         text = f"{', '.join(seen.silent)} did not respond in time."
         action = "Check this machine's load and memory, and the log."
         yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
+    if seen.metrics.get("zkd_standing_aside"):
+        text = "This server was too slow as the leader, and is no candidate for a few minutes."
+        action = "Check its disk, its network and its CPU; see `leader.stood_aside` in its log."
+        yield Problem(WARNING, "standing_aside", text, action, "slow-writes")
     for code, complaint in seen.complaints:
         if code == "tree_full":
             text = f"{complaint.capitalize()}, so adding data fails."
@@ -215,26 +225,14 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
 
 
 def _outage(seen: Symptoms, because: str) -> str:
-    """Say what the clients of a server without a leader get, and which voters are missing."""
+    """Say what the clients of a server without a leader get."""
     if seen.role == "read-only":
         service = "serves only reads, to clients that allow read-only mode"
     elif seen.kept:
         service = "refuses new clients; connected clients can only read old data"
     else:
         service = "serves no clients"
-    voters = [member for member in seen.members if member["voter"]]
-    down = [
-        str(member["id"]) for member in voters if member["role"] == "down" and not member["self"]
-    ]
-    if down and 2 * len(down) >= len(voters) and not _has_leader(seen):
-        who = f"servers {', '.join(down[:-1])} and {down[-1]} are" if down[1:] else ""
-        text = f"There is no quorum: {who or f'server {down[0]} is'} not responding."
-        return f"{text} This server {service}{because}"
     return f"This server has no leader and {service}{because}"
-
-
-def _has_leader(seen: Symptoms) -> bool:
-    return any(member["role"] == "leader" for member in seen.members)
 
 
 def _of_data(seen: Symptoms) -> Iterator[Problem]:
@@ -254,7 +252,7 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
         text = "The tree has a znode /keeper, from which ClickHouse infers the server's operations."
         action = "If it was copied from ClickHouse Keeper, run `zkd shell deleteall /keeper`."
         yield Problem(WARNING, "keeper_stored", text, action, None)
-    if any(_by_label(seen, "zkd_exposed_files").values()):
+    if any(by_label(seen.metrics, "zkd_exposed_files").values()):
         text = (
             "The permissions are wrong: any user on the machine can read or write the server's "
             "files."
@@ -262,59 +260,14 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
         yield Problem(WARNING, "files_exposed", text, f"To fix it: {seen.exposed_remedy}", None)
 
 
-def is_absent(member: Mapping[str, Any]) -> bool:
-    """Return whether a member is known to serve no clients, although it should."""
-    return member["serving"] is False and member.get("reason_code") != LEADER_ONLY.code
-
-
-def _of_members(seen: Symptoms) -> Iterator[Problem]:
-    voters = [member for member in seen.members if member["voter"]]
-    absent = sum(map(is_absent, voters))
-    has_leader = _has_leader(seen)
-    has_stopped = seen.role in _LEADERLESS and not has_leader
-    if absent and len(voters) - absent == len(voters) // 2 + 1 and not has_stopped:
-        text = "The ensemble stops if one more voting server fails."
-        action = "Bring the missing servers back before you restart another one."
-        yield Problem(CRITICAL, "quorum_at_risk", text, action, "quorum-loss")
-    for member in seen.members:
-        name = "This server" if member["self"] else f"Server {member['id']}"
-        if (member["lag"] or 0) > LAG_MAX:
-            text = f"{name} is {member['lag']:,} transactions behind the leader."
-            action = "Check its disk and its network."
-            yield Problem(WARNING, "member_lags", text, action, "slow-writes", member["id"])
-        if member["self"]:
-            continue
-        where = member["id"], member.get("absent_since_ms")
-        if member["role"] == "down":
-            text, action = f"{name} is not responding.", "Start it, or replace its machine."
-            yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
-        elif is_absent(member) and has_leader:
-            reason, code = member.get("reason"), member.get("reason_code")
-            text = f"{name} is not serving clients" + (f": {reason}." if reason else ".")
-            action = "Wait while it makes progress." if code in STEPS else "Check its log."
-            yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where, code)
-        if ahead_ms := member.get("clock_ahead_ms"):
-            text = f"The {describe_clock(member['id'], ahead_ms)}."
-            action = "Run NTP on both. Events and slow requests have the times of their own server."
-            yield Problem(WARNING, "clock_skew", text, action, None, member["id"])
-        free = member["disk_free_bytes"]
-        if free is not None and _is_low(free, member.get("disk_total_bytes")):
-            yield _disk_low(name, free, member["id"])
-
-
-def _is_low(free: float, total: float | None, room: float = inf) -> bool:
+def _is_low(free: float, total: float | None, room: float) -> bool:
     is_enough = total and free > FREE_SHARE * total and room > ROOM_SHARE * total
     return free < DISK_LOW_BYTES and not is_enough
 
 
-def _disk_low(name: str, free: float, member: int | None) -> Problem:
-    text = f"{name} has only {size(free)} of free disk space."
-    return Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full", member)
-
-
 def _of_logins(seen: Symptoms) -> Iterator[Problem]:
-    reasons = sorted(_by_label(seen, "zkd_provider_troubles"))  # `mntr` has no sentences
-    for scheme, failing in _by_label(seen, "zkd_auth_trouble").items():
+    reasons = sorted(by_label(seen.metrics, "zkd_provider_troubles"))  # `mntr` has no sentences
+    for scheme, failing in by_label(seen.metrics, "zkd_auth_trouble").items():
         if failing:
             said = next((one for one in reasons if one.startswith(f"{scheme}: ")), scheme)
             text = f"Logins fail or are at risk with the scheme {said.rstrip('.')}."
@@ -324,18 +277,21 @@ def _of_logins(seen: Symptoms) -> Iterator[Problem]:
 
 def _of_resources(seen: Symptoms) -> Iterator[Problem]:
     def least(name: str) -> float:
-        return min(_by_label(seen, name).values(), default=inf)
+        return min(by_label(seen.metrics, name).values(), default=inf)
 
     metrics = seen.metrics
-    own_id = next((member["id"] for member in seen.members if member["self"]), None)
-    totals, room = _by_label(seen, "zkd_disk_total_bytes"), metrics.get("zkd_tree_room_bytes", inf)
+    totals, room = (
+        by_label(seen.metrics, "zkd_disk_total_bytes"),
+        metrics.get("zkd_tree_room_bytes", inf),
+    )
     least_total = min(totals.values(), default=None)
     if low := [
         free
-        for directory, free in _by_label(seen, "zkd_disk_free_bytes").items()
+        for directory, free in by_label(seen.metrics, "zkd_disk_free_bytes").items()
         if _is_low(free, totals.get(directory, least_total), room)
     ]:
-        yield _disk_low("This server", min(low), own_id)
+        text = f"This server has only {size(min(low))} of free disk space."
+        yield Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full")
     has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
     if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
         text = f"At the recent rate, the disk will be full in {left_s / 60:.0f} minutes."
@@ -345,7 +301,7 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
         severity = CRITICAL if left_s <= 0 else WARNING
         action = "Renew it; `zkd tls check` shows the file."
         yield Problem(severity, "certificate", f"A certificate {when}.", action, "clients-refused")
-    if any(_by_label(seen, "zkd_revocation_problems").values()):
+    if any(by_label(seen.metrics, "zkd_revocation_problems").values()):
         text = "A revocation list is missing or due for renewal, or names a stored certificate."
         action = "Run `zkd tls check`, which names the CA and the file."
         yield Problem(WARNING, "revocation", text, action, "clients-refused")
@@ -367,7 +323,7 @@ def _of_backups(seen: Symptoms) -> Iterator[Problem]:
     if seen.metrics.get("zkd_backup_failed"):
         text = seen.backups.after("The last backup failed")
         yield Problem(WARNING, "backup_failed", f"{text}.", action, "backup-fails")
-    elif (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
+    if (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
         text = f"The last successful backup is {age_s / 3600:.0f} hours old."
         yield Problem(WARNING, "backup_old", text, action, "backup-fails")
     if seen.metrics.get("zkd_backup_verify_failed"):
@@ -378,18 +334,18 @@ def _of_backups(seen: Symptoms) -> Iterator[Problem]:
 
 def _of_audit(seen: Symptoms) -> Iterator[Problem]:
     action = "Check the log, and the sink's disk or receiver."
-    for sink, frontends in _by_label(seen, "zkd_audit_stalled").items():
+    for sink, frontends in by_label(seen.metrics, "zkd_audit_stalled").items():
         if frontends:
             text = f"The audit log makes no progress (sink: {sink})."
             yield Problem(WARNING, "audit_stalled", text, action, "audit-log")
-    for sink, count in _by_label(seen, "zkd_audit_dropped_total").items():
+    for sink, count in by_label(seen.metrics, "zkd_audit_dropped_total").items():
         if count:
             text = f"The audit sink {sink} has lost {count:,.0f} events since startup."
             yield Problem(WARNING, "audit_dropped", text, action, "audit-log")
 
 
 def _of_tasks(seen: Symptoms) -> Iterator[Problem]:
-    for sentence in sorted(_by_label(seen, "zkd_failing_tasks")):
+    for sentence in sorted(by_label(seen.metrics, "zkd_failing_tasks")):
         action = "Correct the cause; the server keeps trying."
         yield Problem(WARNING, "task_failing", f"{sentence}.", action, None)
 
@@ -401,7 +357,7 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
             "start will be slow."
         )
         yield Problem(WARNING, "backlog", text, "Check the disk that holds dataDir.", "slow-start")
-    if max(_by_label(seen, "zkd_sequence_highest").values(), default=0) > SEQUENCE_HIGH:
+    if max(by_label(seen.metrics, "zkd_sequence_highest").values(), default=0) > SEQUENCE_HIGH:
         text = "A znode's sequence numbers will soon turn negative."  # ACLs may hide its path
         action = (
             "Create the znodes under another parent; the log event `sequence.ceiling` shows the "
@@ -409,13 +365,13 @@ def _of_limits(seen: Symptoms) -> Iterator[Problem]:
         )
         yield Problem(WARNING, "sequence_ceiling", text, action, None)
     for what in ("znodes", "bytes", "watches"):
-        usage = _by_label(seen, f"zkd_tenant_{what}")
-        for tenant, limit in _by_label(seen, f"zkd_tenant_{what}_limit").items():
+        usage = by_label(seen.metrics, f"zkd_tenant_{what}")
+        for tenant, limit in by_label(seen.metrics, f"zkd_tenant_{what}_limit").items():
             if (used := usage.get(tenant, 0)) > LIMIT_SHARE * limit > 0:
                 text = f"The tenant {tenant} uses {used:,.0f} of its {limit:,.0f} {what}."
                 action = f"Raise `tenant.{tenant}.{what}`, or reduce the application's usage."
                 yield Problem(WARNING, "tenant_near_limit", text, action, None)
-    used_quotas = _by_label(seen, "zkd_quota_used_percent").items()
+    used_quotas = by_label(seen.metrics, "zkd_quota_used_percent").items()
     percent, name = max(((share, name) for name, share in used_quotas), default=(0.0, ""))
     if percent > 100 * LIMIT_SHARE:
         subtree = f"A subtree of /{name}" if seen.shows_paths else "A subtree"
@@ -465,9 +421,9 @@ def _is_routine(entry: TimelineEvent) -> bool:
     )
 
 
-def _by_label(seen: Symptoms, name: str) -> Mapping[str, float]:
+def by_label(metrics: Mapping[str, Any], name: str) -> Mapping[str, float]:
     """Return the values of a labelled metric. `mntr` puts the label before the metric's name."""
-    if isinstance(found := seen.metrics.get(name), Mapping):
+    if isinstance(found := metrics.get(name), Mapping):
         return found
-    flat = seen.metrics.items()
+    flat = metrics.items()
     return {key.removesuffix(f"_{name}"): value for key, value in flat if key.endswith(name)}

@@ -12,7 +12,7 @@ from zkd.base.errors import Reason
 from zkd.ops.backup.status import BACKUP, record_failure
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.checkup import statuses_of
+from zkd.ops.diagnosis.checkup import checked
 from zkd.ops.diagnosis.readings import Reading, ServerReader
 from zkd.ops.local.symptoms import read_symptoms
 from zkd.telemetry.status.answers import Gathered
@@ -23,7 +23,7 @@ def status_with(local: Symptoms, srvr: str, monkeypatch: pytest.MonkeyPatch) -> 
     """Return the status of a server whose sockets show `local`."""
     monkeypatch.setattr(ServerReader, "read_locally", lambda _: Reading(0.0, symptoms=local))
     with answering({"srvr": srvr}) as address:
-        (status,) = statuses_of(Target(given=address), [address])
+        (status,) = checked(Target(given=address), [address]).statuses
     return status
 
 

@@ -12,7 +12,7 @@ from rich.cells import cell_len
 from zkd import config as configuration
 from zkd.base.errors import Reason
 from zkd.cli.top import screen
-from zkd.ops.diagnosis.figures import figures_of
+from zkd.ops.diagnosis.figures import Members, figures_of
 from zkd.ops.diagnosis.readings import Reading
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies, checked
@@ -35,14 +35,14 @@ def reading(at: float, seconds: list[float], pid: int = 1) -> Reading:
 def test_percentiles_are_those_between_two_readings() -> None:
     earlier = [0.001] * 10_000
     before, now = reading(0, earlier), reading(2, earlier + [0.2] * 100)
-    figures = figures_of("zk", before, now, [], 0)
+    figures = figures_of("zk", before, now, Members(), 0)
     assert (figures.writes.per_second, figures.writes.mean_ms) == (50, 200)
     assert 100 < figures.writes.p50_ms < figures.writes.p99_ms <= 250
     assert [one.page for one in figures.problems] == ["runbooks/slow-writes.md"]
 
 
 def test_a_restarted_process_gives_no_rate() -> None:
-    figures = figures_of("zk", reading(0, [0.1]), reading(1, [0.1] * 9, pid=2), [], 0)
+    figures = figures_of("zk", reading(0, [0.1]), reading(1, [0.1] * 9, pid=2), Members(), 0)
     assert figures.writes.per_second is None
 
 
@@ -63,7 +63,9 @@ def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
     now.symptoms = Symptoms(complaints=[Reason("", "\x1b[2J" * 50)] * 5)
     kinds = "path_cost", "path_reads", "user_requests"
     now.top = top_lists([{f"zkd_top_{kind}_rate": names for kind in kinds}])
-    lines = screen(figures_of("zk", now, now, [], 0), width, height, live=True).plain.split("\n")
+    lines = screen(figures_of("zk", now, now, Members(), 0), width, height, live=True).plain.split(
+        "\n"
+    )
     assert len(lines) <= height
     assert all(cell_len(line) <= width and line.isprintable() for line in lines)
     if width >= 80:
@@ -84,7 +86,7 @@ def test_the_costs_of_members_add_up() -> None:
     now = reading(1, [0.1])
     now.top = views.load(lambda *asked: checked(Replies(1, answers), *asked), 20).lists
     assert now.top.costly_sessions == [SessionCost("0x1", 503, 1, 2048, 500, (2, 1))]
-    lines = screen(figures_of("zk", now, now, [], 0), 80, 24).plain.split("\n")
+    lines = screen(figures_of("zk", now, now, Members(), 0), 80, 24).plain.split("\n")
     first = next(line for line in lines if line.startswith("0x")).split()
     assert (first[:3], first[-2:]) == (["0x1", "@2,1", "1"], ["500", "503"])
 
@@ -98,7 +100,7 @@ def test_a_low_screen_has_fewer_lists_instead_of_shorter_ones(height: int, has_r
         rates[f"zkd_top_session_{part}_rate"] = rates["zkd_top_session_operations_rate"]
     now.top = top_lists([rates])
     figures = replace(
-        figures_of("zk", now, now, [], 0),
+        figures_of("zk", now, now, Members(), 0),
         members=[{"id": 1, "role": "leader", "lag": 0}],
         included_members=[1],
         events=[SimpleNamespace(time_ms=0, server="server 1", text="joined", severity="info")] * 9,

@@ -15,7 +15,6 @@ from tests.harness.errors import (
 from zkd.base.errors import OperatorError
 from zkd.cli.ensemble.command import (
     TITLES,
-    TWO_LEADERS,
     as_object,
     print_table,
     remarks,
@@ -122,11 +121,6 @@ def test_a_member_that_serves_proves_a_quorum() -> None:
     found.members[0].status = ServerStatus("a:2181", error="Connection refused")
     assert re.findall(r"\d+", remarks(found)[-1]) == ["0", "3"]
     assert not as_object(found)["quorum"]
-
-
-def test_two_leaders_are_named() -> None:
-    found = ensemble(*(answered(f"{host}:2181", "leader") for host in "abc"))
-    assert any(TWO_LEADERS in text and "server 3" in text for text in remarks(found))
 
 
 def test_apaches_folder_is_counted_once() -> None:

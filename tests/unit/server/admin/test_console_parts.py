@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import base64
 import gzip
+import itertools
+import threading
 import zlib
 from pathlib import Path
 
 import pytest
 
+from tests.harness.waiting import until
 from zkd.config import load
 from zkd.ops.archive.packing import packed
-from zkd.ops.local.members import Replies, Silence
+from zkd.ops.local.members import Replies
 from zkd.server.admin.console import ensemble_routes, members, values
 from zkd.server.admin.console import samples as sampling
+from zkd.server.admin.console.cached import Refreshed
 from zkd.server.admin.console.ensemble_routes import with_own_report
 from zkd.server.admin.console.errors import STATUSES
 from zkd.server.admin.console.routes import PREFIX, ROUTES
@@ -65,13 +69,23 @@ def test_the_facts_of_another_member() -> None:
 
 def test_a_members_own_report_completes_what_its_client_port_shows() -> None:
     answer = {"role": "looking", "console_url": "javascript:1", "disk_free_bytes": 1}
-    silent = {3: Silence("unreachable", ""), 4: Silence("timeout", ""), 5: Silence("apache", "")}
-    replies = Replies(1, {2: answer | {"disk_total_bytes": 4}}, silent)
-    found = with_own_report({"role": "follower"}, 2, replies, has_leader=True)
+    replies = Replies(1, {2: answer | {"disk_total_bytes": 4}})
+    found = with_own_report({"role": "follower"}, 2, replies)
     assert (found["role"], found["console_url"], found["disk_total_bytes"]) == ("follower", None, 4)
-    for has_leader, late in ((True, None), (False, "down")):
-        each = [with_own_report({}, sid, replies, has_leader=has_leader) for sid in (2, 3, 4, 5)]
-        assert [one.get("role") for one in each] == ["looking", "down", late, None]
+
+
+def test_a_late_renewal_delays_nobody_who_has_a_recent_result() -> None:
+    calls, may_end = itertools.count(1), threading.Event()
+
+    def make() -> int:
+        if (number := next(calls)) > 1:
+            may_end.wait()
+        return number
+
+    shared = Refreshed(make)
+    assert [shared.get(0.0) for _ in range(3)] == [1, 1, 1]
+    may_end.set()
+    assert until(lambda: shared.get(3600.0) > 1 and shared.get(3600.0)) == 2, "one call at a time"
 
 
 def test_tenants_have_the_storage_of_the_leader_and_the_load_of_each_member() -> None:

@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.harness.errors import assert_facts
+from zkd.config.servers import Membership
+from zkd.ops.ensemble.reports import of_replies
+from zkd.ops.ensemble.verdict import judge
 from zkd.ops.local.members import Replies
-from zkd.server.admin.console.ensemble_routes import UNKNOWN, with_own_report
 from zkd.server.admin.console.members import Reports
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms
-from zkd.telemetry.status.problems import Symptoms, problems
 
 HOUR_MS = 3_600_000
 NOW_MS = 100 * HOUR_MS
@@ -27,13 +28,9 @@ def test_commands_warn_of_clocks_but_not_of_late_answers() -> None:
 
 
 def test_a_differing_clock_is_a_problem_of_its_member() -> None:
-    members = [
-        UNKNOWN
-        | {"id": sid, "self": False, "voter": True}
-        | with_own_report({}, sid, REPLIES, has_leader=True)
-        for sid in (2, 3)
-    ]
-    (problem,) = problems(Symptoms(members=members))
+    healthy = {"role": "follower", "serving": True, "problems": []}
+    replies = Replies(1, {sid: REPLIES.answers[sid] | healthy for sid in (1, 2, 3)})
+    (problem,) = judge(list(of_replies(replies).values()), Membership()).problems()
     assert (problem.code, problem.member, problem.page) == ("clock_skew", 3, "ensembles.md")
 
 
@@ -44,4 +41,4 @@ def test_an_outage_begins_by_the_own_clock(monkeypatch: pytest.MonkeyPatch, ahea
     leader = Contacts(NOW_MS + ahead_ms, lost={3: NOW_MS + ahead_ms - 60_000})
     replies = Replies(1, {1: own.as_object(), 2: leader.as_object()})
     monkeypatch.setattr("zkd.ops.local.members.ask", lambda *_, **__: replies)
-    assert absent_since_ms(3, Reports(Path).contacts()) == NOW_MS - 60_000
+    assert absent_since_ms(3, Reports(Path, Replies).contacts()) == NOW_MS - 60_000

@@ -16,9 +16,8 @@ from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status import problems as rules
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
-from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import Symptoms, problems
-from zkd.telemetry.status.reasons import DISK_FULL, LEADER_ONLY, STALE
+from zkd.telemetry.status.reasons import DISK_FULL, LATE, LEADER_ONLY, STALE
 
 ROOT = Path(__file__).parents[4]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
@@ -33,11 +32,6 @@ def codes(symptoms: Symptoms) -> list[str]:
 
 def event(name: str, age_s: int, count: int = 1, **fields: str) -> TimelineEvent:
     return TimelineEvent(0, "", "", "", fields, event=name, count=count, until_ms=-1000 * age_s)
-
-
-def member(sid: int, **more: object) -> dict[str, object]:
-    fields = {"id": sid, "self": sid == 1, "voter": True, "role": "follower", "serving": True}
-    return fields | {"lag": 0, "disk_free_bytes": None} | more
 
 
 def near_limits(share: float) -> dict[str, object]:
@@ -81,15 +75,10 @@ def test_only_lost_leaders_count_as_elections(role: str, after: str, expected: l
 
 
 def test_problems_come_worst_first() -> None:
-    leader = member(1, role="leader")
-    assert codes(Symptoms(members=[leader, member(2), member(3)])) == []
     state = Gathered([{"reload_refused": True}], None, {"full": True}, ["peer"])
     symptoms = replace(
         read_symptoms(state, {}, [], None),
         time_ms=0,
-        members=[
-            leader, member(2, lag=20_000, disk_free_bytes=1), member(3, role="down", serving=False)
-        ],
         metrics={"zkd_backup_failed": 1, "zkd_certificate_expiry_seconds": {"a": 3600}},
         rates={"write_p95_ms": 80, "fsync_p99_ms": None, "watch_events_per_s": 20_000},
         events=[
@@ -98,9 +87,8 @@ def test_problems_come_worst_first() -> None:
         ],
     )  # fmt: skip
     assert codes(symptoms) == [
-        "disk_full", "process_silent", "diverged", "quorum_at_risk", "complaint", "member_lags",
-        "disk_low", "member_down", "certificate", "backup_failed", "writes_slow", "watch_storm",
-        "leader_flaps",
+        "disk_full", "process_silent", "diverged", "complaint", "certificate", "backup_failed",
+        "writes_slow", "watch_storm", "leader_flaps",
     ]  # fmt: skip
     assert codes(Symptoms(events=[event("member.diverged", 4000)])) == []
 
@@ -114,6 +102,7 @@ def test_problems_come_worst_first() -> None:
         ({"serving": False}, "not_serving"),
         ({"reason": Reason("storage_starting", "why")}, "writes_wait"),
         ({"reason": STALE._replace(text="why")}, "not_serving"),
+        ({"reason": LATE, "serving": False}, "not_serving"),
         ({"reason": DISK_FULL, "disk_full": True}, "disk_full"),
         ({"complaints": [Reason("tree_full", "why")]}, "tree_full"),
         ({"complaints": [Reason("reload_refused", "why")]}, "complaint"),
@@ -124,26 +113,21 @@ def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) 
 
 
 @pytest.mark.parametrize(
-    ("fields", "roles", "facts"),
+    ("fields", "facts"),
     [
-        ({}, (None, None), "leader"),
-        ({}, ("down", "looking"), "leader"),
-        ({}, ("down", "down"), "quorum 2 3"),
-        ({"reason": Reason("disk_stalled", "WHY")}, ("down",), "quorum 2 WHY"),
-        ({"kept": 2}, (None, None), "leader old"),
-        ({"role": "read-only", "serving": True}, (None, None), "leader read-only"),
+        ({}, "leader"),
+        ({"reason": Reason("disk_stalled", "WHY")}, "leader WHY"),
+        ({"kept": 2}, "leader old"),
+        ({"role": "read-only", "serving": True}, "leader read-only"),
     ],
 )
-def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, facts: str) -> None:
+def test_an_outage_says_what_clients_get(fields: dict, facts: str) -> None:
     own = {"role": "looking", "serving": False} | fields
-    others = [member(n, role=role, serving=role and False) for n, role in enumerate(roles, 2)]
-    members = [member(1, role=own["role"], serving=own["serving"]), *others]
     ended = TimelineEvent(7000, "", "", "", {}, event="role.ended")
-    found = problems(Symptoms(**own, members=members, events=[ended], time_ms=9000))
-    possible = ("leader", "quorum", "2", "3", "WHY", "old", "read-only")
-    assert [fact for fact in possible if fact in found[0].text] == facts.split()
-    assert (found[0].code, found[0].since_ms) == ("no_leader", 7000)
-    assert "quorum_at_risk" not in [one.code for one in found]
+    [found] = problems(Symptoms(**own, events=[ended], time_ms=9000))
+    possible = ("leader", "WHY", "old", "read-only")
+    assert [fact for fact in possible if fact in found.text] == facts.split()
+    assert (found.code, found.since_ms) == ("no_leader", 7000)
 
 
 def test_a_server_that_has_just_started_predicts_no_full_disk() -> None:
@@ -177,16 +161,8 @@ def test_a_dump_and_mntr_show_the_same_limits() -> None:
 @pytest.mark.parametrize(
     ("alert", "condition"),
     [
-        ("ZkdDiskLow", f"< {rules.DISK_LOW_BYTES}"),
         ("ZkdDiskFullSoon", f"< {rules.DISK_FULL_SOON_S / 3600:g} * 3600"),
-        ("ZkdCertificateEnds", f"< {rules.CERTIFICATE_S / 86400:g} * 86400"),
-        ("ZkdBackupOld", f"> {rules.BACKUP_OLD_S / 3600:g} * 3600"),
-        ("ZkdOpenFilesLow", f"> {rules.FILES_SHARE} * max_file_descriptor_count"),
-        ("ZkdMemoryLow", f"> {rules.LIMIT_SHARE} * zkd_memory_limit_bytes"),
         ("ZkdTenantNearLimit", f"> {rules.LIMIT_SHARE})"),
-        ("ZkdSequenceCeiling", f"> {rules.SEQUENCE_HIGH / 2147483647:g} * 2147483647"),
-        ("ZkdStartWillBeSlow", f"> {rules.BACKLOG_TXNS}"),
-        ("ZkdFollowerLags", f"> {LAG_MAX}"),
         ("ZkdDiskSlow", f"> {RATES['disk_slow'] / 1000}"),
         ("ZkdWatchStorm", f"> {RATES['watch_storm']}"),
         ("ZkdLeaderFlaps", "[{:g}h])) > {}.5".format(
@@ -234,9 +210,8 @@ def test_a_small_volume_is_judged_by_its_size(
         "zkd_disk_total_bytes": {"/a": total << 20},
         "zkd_tree_room_bytes": room << 20,
     }
-    other = member(2, disk_free_bytes=165 << 20, disk_total_bytes=200 << 20)
     for form in (metrics, monitor(metrics)):
-        assert codes(Symptoms(metrics=form, members=[other])) == ["disk_low"] * is_low
+        assert codes(Symptoms(metrics=form)) == ["disk_low"] * is_low
 
 
 @pytest.mark.parametrize("role", ["looking", "follower"])
@@ -248,6 +223,4 @@ def test_a_problem_has_the_code_of_the_servers_reason(role: str) -> None:
 
 
 def test_a_leader_that_takes_no_clients_on_purpose_has_no_problem() -> None:
-    leader = member(1, role="leader", serving=False, reason_code=LEADER_ONLY.code)
-    members = [leader, member(2), member(3)]
-    assert codes(Symptoms(serving=False, role="leader", reason=LEADER_ONLY, members=members)) == []
+    assert codes(Symptoms(serving=False, role="leader", reason=LEADER_ONLY)) == []

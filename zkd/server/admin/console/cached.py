@@ -1,15 +1,20 @@
-"""A value that all viewers of the console share for a short time."""
+"""Values that all viewers of the console share for a short time."""
 
 from __future__ import annotations
 
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future, wait
 from typing import Final, Generic, TypeVar
 
 T = TypeVar("T")
 KEPT_S: Final = 10.0
 """The least time for which a result is kept."""
+PATIENCE_S: Final = 0.3
+"""How long a renewal is awaited. That is enough for a healthy member in another region."""
+STALE_S: Final = 20.0
+"""The oldest result that replaces a late renewal. It covers Prometheus's usual interval of 15 s."""
 
 
 class Cached(Generic[T]):
@@ -49,3 +54,38 @@ class Cached(Generic[T]):
                 self._drop_after(left_s)
             else:
                 self._last = self._timer = None
+
+
+class Refreshed(Generic[T]):
+    """The last result of a function that waits for other servers. A thread renews the result on
+    request, so a server that does not answer delays only a caller that has no recent result."""
+
+    def __init__(self, make: Callable[[], T]) -> None:
+        self._make = make
+        self._lock = threading.Lock()
+        self._last: tuple[float, T] | None = None
+        self._renewal: tuple[float, Future[T]] | None = None
+
+    def get(self, age_max_s: float) -> T:
+        """The last result if it is younger than `age_max_s`, otherwise a new one if it is quick."""
+        with self._lock:
+            now, last = time.monotonic(), self._last
+            if last is not None and now - last[0] < age_max_s:
+                return last[1]
+            if self._renewal is None or self._renewal[1].done():
+                future: Future[T] = Future()
+                threading.Thread(target=self._renew, args=(future,), daemon=True).start()
+                self._renewal = now, future
+            began, future = self._renewal
+        if last is None or now - last[0] >= age_max_s + STALE_S:
+            return future.result()
+        return future.result() if wait([future], began + PATIENCE_S - now).done else last[1]
+
+    def _renew(self, future: Future[T]) -> None:
+        try:
+            value = self._make()
+        except Exception as error:  # noqa: BLE001  the thread's main loop; raised in the callers
+            future.set_exception(error)
+        else:
+            self._last = time.monotonic(), value
+            future.set_result(value)

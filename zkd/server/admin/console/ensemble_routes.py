@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache
 from typing import Any, Final
 
 from zkd.base.addresses import WILDCARDS
+from zkd.base.errors import Reason
 from zkd.base.installation import manual
 from zkd.base.units import hexadecimal
 from zkd.config import Config
-from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
+from zkd.config.servers import PARTICIPANT, Endpoint, Membership, ServerLine, parse_membership
+from zkd.ops.ensemble.reports import MemberReport, joined, of_replies, of_symptoms
+from zkd.ops.ensemble.verdict import DOWN, Verdict, is_absent, judge
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
 from zkd.ops.local.members import Replies
@@ -28,21 +31,19 @@ from zkd.ops.local.symptoms import read_symptoms
 from zkd.ops.reasons import reason_fields
 from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.samples import typical
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.gate import Role
 from zkd.server.admin.own_views import fullest_disk
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
-from zkd.telemetry.status.events import text_for
+from zkd.telemetry.status.events import TimelineEvent, text_for
 from zkd.telemetry.status.health import FEED, lag
-from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, is_absent, problems
+from zkd.telemetry.status.problems import BACKUP_OLD_S, Symptoms
 
 UNKNOWN: Final = dict.fromkeys(
-    ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
-     "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", "clock_ahead_ms",
-     "reason", "reason_code", *FEED)
+    ("zxid", "latency_ms", "version", "connections", "uptime_ms", "disk_free_bytes",
+     "disk_total_bytes", "console_url", "reason", "reason_code", *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
 PROBLEM_EVENTS_EVERY_S: Final = 10.0
@@ -50,92 +51,126 @@ OUTAGE_EVENTS_EVERY_S: Final = 2.0
 
 
 def overview(call: Call) -> Json:
-    """The members, the size of the tree, and current problems."""
-    console, now_ms = call.console, int(time.time() * 1000)
-    state, metrics = console.monitor.state(), console.site.views.metrics()
-    peer: Mapping[str, Any] = state.peer or {}
-    members, replies = _members(call, state, metrics)
-    samples = console.monitor.samples(minutes=1)
-    rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
-    absent = [card for card in members if is_absent(card) or card["role"] == "read-only"]
-    age_max_s = OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S
-    events = console.site.views.timeline.get(age_max_s)
-    if absent and call.config.distributed:
-        own = {call.config.my_id or 0: contacts_in(events, now_ms)}
-        _add_beginnings(absent, console.reports.contacts() | own)
-    symptoms = read_symptoms(state, metrics, events, call.config.data_dir)
-    symptoms = replace(symptoms, rates=rates, members=members)
+    """The members, the size of the tree, and the verdict."""
+    console, config, now_ms = call.console, call.config, int(time.time() * 1000)
+    own_id = config.my_id or 0
+    with ThreadPoolExecutor(2, thread_name_prefix="member") as threads:
+        asked = threads.submit(console.site.views.standing.others)
+        measured = threads.submit(console.site.views.metrics)
+        state = console.monitor.state()
+        peer: Mapping[str, Any] = state.peer or {}
+        membership = _membership(config, peer)
+        lines = membership.servers
+        feeds = bool(config.regions) or any(line.role != PARTICIPANT for line in lines.values())
+        others = [line for line in lines.values() if line.id != own_id]
+        at_ports = console.members.facts(others, feeds=feeds)
+        metrics, replies = measured.result(), asked.result()
+    facts = {sid: with_own_report(found, sid, replies) for sid, found in at_ports.items()}
+    facts[own_id] = _own_facts(config, state, metrics)
+    answered = of_replies(replies)
+    reports = [_report(sid, found, answered.get(sid)) for sid, found in at_ports.items()]
+    if peer.get("mode") != "leader" and peer.get("serving"):
+        reports = [_with_lag(one, facts, peer.get("leader_id")) for one in reports]
+
+    def verdict_with(events: Sequence[TimelineEvent], since: Mapping[Any, int | None]) -> Verdict:
+        seen = read_symptoms(state, metrics, events, config.data_dir)
+        seen = replace(seen, rates=console.monitor.rates())
+        own = of_symptoms(own_id if config.distributed else None, seen)
+        dated = [
+            replace(one, absent_since_ms=since.get(one.id))
+            for one in (_with_lag(own, facts, peer.get("leader_id")), *reports)
+        ]
+        return judge(dated, membership)
+
+    verdict = verdict_with(console.site.views.timeline.get(PROBLEM_EVENTS_EVERY_S), {})
+    if absent := [one for one in verdict.members if one.id is not None and is_absent(one)]:
+        events = console.site.views.timeline.get(OUTAGE_EVENTS_EVERY_S)
+        contacts = console.reports.contacts() | {own_id: contacts_in(events, now_ms)}
+        verdict = verdict_with(events, _beginnings(absent, contacts))
     return {
         "time_ms": now_ms,
-        "server_id": call.config.my_id or 0,
-        "standalone": not call.config.distributed,
+        "server_id": own_id,
+        "standalone": not config.distributed,
         "leader_id": peer.get("leader_id"),
         "zxid": hexadecimal(peer["zxid"]) if peer else None,
         "znodes": peer.get("node_count"),
         "data_bytes": peer.get("data_bytes"),
         "sessions": peer.get("session_count"),
         "ephemerals": metrics.get("ephemerals_count"),
-        "members": members,
+        "members": [_card(config, lines, one, facts) for one in verdict.members],
         "silent_members": replies.silent_json(),
-        "problems": [problem.as_object() for problem in problems(symptoms)],
+        "problems": [problem.as_object() for problem in verdict.problems()],
     }
 
 
-def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> tuple[list[Json], Replies]:
-    config = call.config
-    peer: Mapping[str, Any] = state.peer or {}
-    own_id = config.my_id or 0
-    lines: Mapping[int, ServerLine] = {}
-    if config.distributed:
-        text = peer.get("membership")
-        lines = (parse_membership(text) if text else config.membership).servers
-    feeds = bool(config.regions) or any(line.role != PARTICIPANT for line in lines.values())
-    others = [line for line in lines.values() if line.id != own_id]
-    with ThreadPoolExecutor(1, thread_name_prefix="member") as thread:
-        asked = thread.submit(call.console.reports.facts if others else Replies)
-        facts = call.console.members.facts(others, feeds=feeds)
-        replies = asked.result()
-    has_leader = bool(peer.get("serving")) and "leader_id" in peer
-    for sid in facts:
-        facts[sid] = with_own_report(facts[sid], sid, replies, has_leader=has_leader)
-    facts[own_id] = _own_facts(config, state, metrics)
-    members = [
+def _membership(config: Config, peer: Mapping[str, Any]) -> Membership:
+    if not config.distributed:
+        return Membership()
+    return parse_membership(peer["membership"]) if peer.get("membership") else config.membership
+
+
+def with_own_report(facts: Json, sid: int, replies: Replies) -> Json:
+    """Add the figures that another member gives of itself to those of its client port."""
+    if (answer := replies.answers.get(sid)) is None:
+        return facts
+    known = {name: answer.get(name) for name in ("version", *LOAD)}
+    if answer.get("zxid") is not None:
+        known["zxid"] = hexadecimal(answer["zxid"])
+    url = answer.get("console_url")
+    facts = known | facts
+    facts["console_url"] = url if str(url).startswith(("http://", "https://")) else None
+    if answer.get("disk_total_bytes"):
+        facts |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
+    return facts
+
+
+def _report(sid: int, at_port: Json, answered: MemberReport | None) -> MemberReport:
+    """Join the facts from a member's client port, if it was asked there, and its answer."""
+    if "role" not in at_port:
+        return answered or MemberReport(sid)
+    answers = at_port["role"] != DOWN
+    has_disk = "disk_free_bytes" in at_port and (answered is None or answered.silence is not None)
+    disk = ("disk_free_bytes", "disk_total_bytes") if has_disk else ()
+    seen = Symptoms(
+        answers=answers,
+        serving=at_port["serving"],
+        role=at_port["role"] if answers else "",
+        reason=Reason(at_port.get("reason_code") or "", at_port.get("reason") or ""),
+        metrics={f"zkd_{name}": at_port[name] for name in disk if name in at_port},
+    )
+    return joined(of_symptoms(sid, seen, is_asked=False), answered)
+
+
+def _with_lag(
+    report: MemberReport, facts: Mapping[int, Json], leader_id: int | None
+) -> MemberReport:
+    """Add a member's lag by the difference of the zxids."""
+    if report.id is None or leader_id is None:
+        return report
+    own, leaders = (facts.get(sid, {}).get("zxid") for sid in (report.id, leader_id))
+    return replace(report, lag=lag(int(own, 16), int(leaders, 16))) if own and leaders else report
+
+
+def _card(
+    config: Config, lines: Mapping[int, ServerLine], member: MemberReport, facts: Mapping[int, Json]
+) -> Json:
+    """Return a member of the overview: its figures, and its state in the verdict."""
+    sid = (config.my_id or 0) if member.id is None else member.id
+    line = lines.get(sid)
+    return (
         {
             "id": sid,
-            "self": sid == own_id,
-            "address": _address(config, lines.get(sid), is_own=sid == own_id),
-            "voter": lines[sid].role == PARTICIPANT if sid in lines else not config.distributed,
+            "self": member.is_asked,
+            "address": _address(config, line, is_own=member.is_asked),
+            "voter": line.role == PARTICIPANT if line is not None else not config.distributed,
         }
         | UNKNOWN
         | {"region": config.region_of(sid) or None}
         | facts[sid]
-        for sid in sorted(facts)
-    ]
-    if peer.get("mode") == "leader":
-        _add_what_the_leader_knows(members, metrics.get("zkd_follower_lag_txns", {}))
-    elif has_leader:
-        _add_what_a_learner_knows(members, peer["leader_id"])
-    return members, replies
-
-
-def with_own_report(facts: Json, sid: int, replies: Replies, *, has_leader: bool) -> Json:
-    """Add what another member says about itself to what its client port has shown. The admin
-    process may be busy, so a late answer counts as an outage only without a leader."""
-    if (answer := replies.answers.get(sid)) is not None:
-        known = {name: answer.get(name) for name in ("role", "serving", "version", *LOAD)}
-        if answer.get("zxid") is not None:
-            known["zxid"] = hexadecimal(answer["zxid"])
-        facts = known | facts
-        url = answer.get("console_url")
-        facts["console_url"] = url if str(url).startswith(("http://", "https://")) else None
-        facts["clock_ahead_ms"] = replies.clocks_ahead_ms().get(sid)
-        if answer.get("disk_total_bytes"):
-            facts |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
-    elif "role" not in facts and sid in replies.silent:
-        reason = replies.silent[sid].reason
-        if reason == "unreachable" or (reason == "timeout" and not has_leader):
-            facts = facts | {"role": "down", "serving": False}
-    return facts
+        | {"role": member.role, "serving": member.serving if member.role else None}
+        | {"lag": member.lag, "clock_ahead_ms": member.clock_ahead_ms}
+        | {"absent_since_ms": member.absent_since_ms}
+    )
 
 
 def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> Json:
@@ -143,8 +178,7 @@ def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> J
     connections = sum(frontend["connections"] for frontend in frontends) if frontends else None
     facts: Json = {"version": full_version().partition(",")[0], "connections": connections}
     if (peer := state.peer) is not None:
-        facts |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
-        facts["zxid"] = hexadecimal(peer["zxid"])
+        facts |= {"uptime_ms": peer["uptime_ms"], "zxid": hexadecimal(peer["zxid"])}
         facts |= {name: value for name, value in peer.items() if name in FEED}
     facts |= reason_fields("reason", state.blocker)
     if latency := metrics.get("latency"):
@@ -161,38 +195,18 @@ def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
     return str(Endpoint(host, config.listen_port)) if is_own and config.listen_port > 0 else host
 
 
-def _add_what_the_leader_knows(members: list[Json], lags: Mapping[str, int]) -> None:
-    """Add the lag of each learner, and the role of those whose client ports gave none."""
-    for member in members:
-        if member["self"]:
-            member["lag"] = 0
-        elif str(member["id"]) in lags:
-            member["lag"] = lags[str(member["id"])] if member["voter"] else None
-            if member["role"] in (None, "down"):
-                member |= {"role": "follower" if member["voter"] else "observer", "serving": None}
-        elif member["role"] is None and member["voter"]:
-            member |= {"role": "down", "serving": False}
-
-
-def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
-    """Add who leads, and the lag of each member by the difference of the zxids."""
-    leader = next((member for member in members if member["id"] == leader_id), None)
-    if leader is None:
-        return
-    leader |= {"role": "leader", "serving": True, "lag": 0}
-    for other in members:
-        if other["zxid"] and leader["zxid"]:
-            other["lag"] = lag(int(other["zxid"], 16), int(leader["zxid"], 16))
-
-
-def _add_beginnings(absent: list[Json], reports: Mapping[int, Contacts]) -> None:
-    """Add since when each of these members has been without a leader. A member that runs knows
+def _beginnings(
+    absent: list[MemberReport], contacts: Mapping[int, Contacts]
+) -> dict[int, int | None]:
+    """Return since when each of these members has been without a leader. A member that runs knows
     that itself."""
-    for member in absent:
-        if member["role"] != "down" and member["id"] in reports:
-            member["absent_since_ms"] = reports[member["id"]].leaderless_since_ms
-        else:
-            member["absent_since_ms"] = absent_since_ms(member["id"], reports)
+    return {
+        one.id: contacts[one.id].leaderless_since_ms
+        if one.role != DOWN and one.id in contacts
+        else absent_since_ms(one.id, contacts)
+        for one in absent
+        if one.id is not None
+    }
 
 
 def recent_events(call: Call) -> Json:

@@ -19,7 +19,7 @@ from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_mn
 from zkd.ops.local import members
 from zkd.ops.local.members import Replies
 from zkd.ops.reasons import reason_fields
-from zkd.server.admin.console.cached import Cached
+from zkd.server.admin.console.cached import Cached, Refreshed
 from zkd.server.admin.console.errors import ApiError
 from zkd.telemetry.status.contacts import Contacts
 from zkd.telemetry.status.reasons import LEADER_ONLY, REASON, reasons_in
@@ -58,7 +58,7 @@ class MemberProbes:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._places: dict[Endpoint, Known[list[SocketAddress]]] = {}
-        self._answers: dict[tuple[Endpoint, str], Cached[tuple[float, str | None]]] = {}
+        self._answers: dict[tuple[Endpoint, str], Refreshed[tuple[float, str | None]]] = {}
 
     def facts(self, lines: list[ServerLine], *, feeds: bool = False) -> dict[int, dict[str, Any]]:
         """The fields that each of these members has given, by its id. `feeds`: also ask who feeds
@@ -91,7 +91,7 @@ class MemberProbes:
         with self._lock:
             look_up = partial(destinations, endpoint.host, endpoint.port)
             places = self._places.setdefault(endpoint, Known(look_up, fresh_s=0))
-            fresh = Cached(partial(_timed_answer, places, word))
+            fresh = Refreshed(partial(_timed_answer, places, word))
             cached = self._answers.setdefault((endpoint, word), fresh)
         return cached.get(age_s)
 
@@ -108,7 +108,7 @@ def _timed_answer(places: Known[list[SocketAddress]], word: str) -> tuple[float,
 
 # -- the members' answers to questions, which all viewers of the console share ---------------------
 
-EVERY_S: Final = {"facts": 2.0, "contacts": 5.0, "tenants": 2.0, "backups": 5.0}
+EVERY_S: Final = {"contacts": 5.0, "tenants": 2.0, "backups": 5.0}
 """How long the answers to each topic are used."""
 WITHIN_S: Final = 1.5
 
@@ -116,20 +116,16 @@ WITHIN_S: Final = 1.5
 class Reports:
     """Asks all members. It is safe for threads, and its methods block."""
 
-    def __init__(self, runtime_dir: Callable[[], Path]) -> None:
+    def __init__(self, runtime_dir: Callable[[], Path], reported: Callable[[], Replies]) -> None:
+        """`reported` returns the members' recent replies for the verdict."""
         self._runtime_dir = runtime_dir
+        self._reported = reported
         self._replies = {topic: Cached(partial(self._ask, topic)) for topic in EVERY_S}
         self._contacts: dict[int, Contacts] = {}
 
     def get(self, topic: str) -> Replies:
         """Return recent answers. Raises ApiError if no member can be asked."""
         return self._replies[topic].get(EVERY_S[topic])
-
-    def facts(self) -> Replies:
-        """Return the members' facts with their roles; none if no member can be asked."""
-        with suppress(ApiError):
-            return self.get("facts")
-        return Replies()
 
     def contacts(self) -> dict[int, Contacts]:
         """Return the last report of each member that has ever answered. A former leader's report
@@ -144,11 +140,10 @@ class Reports:
         return self._contacts
 
     def _ask(self, topic: str) -> Replies:
-        """Ask the members about a topic. Only the members that have sent their facts are asked for
-        contacts, so that the overview waits only once for a silent member."""
-        arguments = {"role": True} if topic == "facts" else None
-        only = self.get("facts").answers.keys() if topic == "contacts" else None
-        return ask_members(self._runtime_dir(), topic, arguments, WITHIN_S, only)
+        """Ask the members about a topic. Only the members that have just answered are asked for
+        contacts, so that the overview does not wait for a silent member."""
+        only = self._reported().answers.keys() if topic == "contacts" else None
+        return ask_members(self._runtime_dir(), topic, None, WITHIN_S, only)
 
 
 def ask_members(

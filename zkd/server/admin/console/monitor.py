@@ -19,6 +19,7 @@ from zkd.server.admin.console.samples import RECENT_MAX, ChartSample, SampleFile
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import resident_bytes
 from zkd.telemetry.status.answers import Gathered
+from zkd.telemetry.status.problems import RATE_LIMITS
 
 WATCHED_EVERY_S: Final = 0.8
 """The least time between two samples: a page that polls each second gets a new one each time."""
@@ -54,6 +55,13 @@ class Monitor:
         with self._store_lock:
             recent = self._store.last(minutes, int(time.time() * 1000))
         return [sample.as_object() for sample in recent if sample.time_ms > since_ms]
+
+    def rates(self) -> dict[str, float | None]:
+        """The typical values of the last minute, for `Symptoms.rates`. It takes no sample."""
+        with self._store_lock:
+            recent = self._store.last(1, int(time.time() * 1000))
+        last = [sample.as_object() for sample in recent]
+        return {name: samples.typical(last, name) for name, *_ in RATE_LIMITS}
 
     def state(self) -> Gathered:
         """The answers of peer and storage, less than a second old. The front-ends' answers have

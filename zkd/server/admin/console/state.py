@@ -42,7 +42,7 @@ class Console:
         self.frontends = site.frontends
         self.monitor = site.views.monitor
         self.members = MemberProbes()
-        self.reports = Reports(site.runtime_dir)
+        self.reports = Reports(site.runtime_dir, site.views.standing.others)
         self.cursors = Cursors[tuple[str, scans.Place]]()
         self.change_cursors = Cursors[Position]()
         self.subtrees = Cached(self._measure_subtrees)

@@ -15,12 +15,13 @@ const TONES = {
   "read-only": "warning",
 };
 
-function name({ id, self, address, serving, role, console_url }) {
-  const serves = serving ?? Boolean(role);
-  const tone = serves && role !== "read-only" ? "good" : role === "down" ? "critical" : role ? "warning" : "";
+/** The dot is green only for a member that has answered, serves, and has no problem. */
+function name({ id, self, address, serving, role, console_url, severity }) {
+  const tone = role === "down" ? "critical" : (severity ?? (serving ? "good" : ""));
+  const state = serving == null ? "unknown" : serving ? "serving" : "not serving";
   return html`
     <div class="member">
-      <span class="dot ${tone}" role="img" aria-label=${serves ? "serving" : role ? "not serving" : "unknown"}></span>
+      <span class="dot ${tone}" role="img" aria-label=${state}></span>
       <div>
         <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>
         ${self && html` <span class="muted">· this server</span>`}
@@ -94,12 +95,14 @@ const WITH_FEEDS = [
   ...COLUMNS.slice(2),
 ];
 
-export function Members({ overview: { members, zxid, silent_members } }) {
+export function Members({ overview: { members, zxid, silent_members, problems } }) {
+  const worst = ({ id }) => problems.find(({ member }) => member === id || members.length === 1)?.severity;
+  const rows = members.map((member) => ({ ...member, severity: worst(member) }));
   const silent = silent_members.filter(({ id }) => members.some((one) => one.id === id && one.role !== "down"));
   const columns = members.some(({ voter, region }) => !voter || region) ? WITH_FEEDS : COLUMNS;
   return html`
     <${Card} title="Members" actions=${zxid && html`<span class="note">zxid <span class="mono">${zxid}</span></span>`}>
-      <${Table} label="Members" columns=${columns} rows=${members} rowKey=${(member) => member.id} />
+      <${Table} label="Members" columns=${columns} rows=${rows} rowKey=${(member) => member.id} />
       <${Silent} members=${silent} outcome="shown without all details" />
       ${
         members.some(({ role, address, version }) => role !== "down" && !version && !/:\d+$/.test(address)) &&

@@ -15,10 +15,10 @@ const BANNERS_MAX = 3;
 
 function Health({ overview }) {
   const { problems, members, standalone, leader_id, time_ms } = overview;
-  const unknown = members.filter((member) => !member.role).length;
-  const serving = members.filter((member) => member.serving ?? member.role).length;
+  const unknown = members.filter((member) => member.serving == null).length;
+  const serving = members.filter((member) => member.serving).length;
   const others = unknown
-    ? `The state of ${plural(unknown, "member")} is unknown to this server.`
+    ? `The problems of ${plural(unknown, "member")} are unknown to this server.`
     : `${serving} of ${plural(members.length, "member")} serving clients.`;
   const well = standalone
     ? "The standalone server is serving clients."
@@ -33,7 +33,7 @@ function Health({ overview }) {
       ${
         problems.length
           ? first.map(banner)
-          : html`<${Notice} tone="good" title=${unknown ? "This server is healthy" : "No problems found"}>${well}<//>`
+          : html`<${Notice} tone=${unknown ? "info" : "good"} title="No problems ${unknown ? "known" : "found"}">${well}<//>`
       }
       ${
         rest.length > 0 &&
