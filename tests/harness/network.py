@@ -265,6 +265,17 @@ class Network:
         for here, there in ((one, other), (other, one)):
             self.members[here].ip(f"route del blackhole {self.peer_host(there)}/32")
 
+    def block(self, sid: int, port: int) -> None:
+        """The others' packets to one port of a member are lost, until `unblock`. Those of
+        existing connections are lost too."""
+        for other in self.members.keys() - {sid}:
+            self.members[other].ip("route replace default dev lo table 9")
+            self.members[other].ip(f"rule add to {self.peer_host(sid)} dport {port} table 9")
+
+    def unblock(self, sid: int, port: int) -> None:
+        for other in self.members.keys() - {sid}:
+            self.members[other].ip(f"rule del to {self.peer_host(sid)} dport {port} table 9")
+
     def unplug(self, sid: int) -> None:
         """Pull the cable between a member and the switch."""
         self.switch.ip(f"link set port{sid} down")

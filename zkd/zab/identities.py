@@ -30,6 +30,7 @@ _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
 _COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
+_PROBES: Final = "probes"
 _EARLY_COMMITS: Final = "early_commits"
 _COMMIT_POINT: Final = "commit_point"
 _FOUNDS: Final = "founds"
@@ -312,17 +313,19 @@ def before(
     *,
     roll_call: bool = False,
     clickhouse: bool = False,
+    probes: bool = False,
     founds: bool = False,
     marks: Mapping[int, int] | None = None,
     extent: Extent | None = None,
 ) -> str:
     """Prefix a notification's configuration text with a comment that states the ensemble ID.
     `roll_call` adds that the sender answers liveness queries (CALL), `clickhouse` that it serves
-    ClickHouse Keeper's writes as a leader, and `founds` that it has `ensemble.join=false`.
+    ClickHouse Keeper's writes as a leader, `probes` that it answers probes of its ports as a voter,
+    and `founds` that it has `ensemble.join=false`.
     `marks` says how far the disks of servers have got. Other software skips the comment."""
     if identity is None:
         return config
-    abilities = {_ROLL_CALL: roll_call, _CLICKHOUSE: clickhouse, _FOUNDS: founds}
+    abilities = {_ROLL_CALL: roll_call, _CLICKHOUSE: clickhouse, _PROBES: probes, _FOUNDS: founds}
     fields = identity.fields() | {name: True for name, has in abilities.items() if has}
     if marks:
         fields[_REACHED] = marks
@@ -340,6 +343,11 @@ def announces_roll_call(text: str) -> bool:
 def announces_clickhouse(text: str) -> bool:
     """Whether the sender of a notification with this text has `clickhouse.extensions`."""
     return _field(text, _CLICKHOUSE) is True
+
+
+def announces_probes(text: str) -> bool:
+    """Whether the sender of a notification with this text answers probes of its ports."""
+    return _field(text, _PROBES) is True
 
 
 def announces_founding(text: str) -> bool:

@@ -184,14 +184,6 @@ class Connect:
 
 
 @dataclass(frozen=True, slots=True)
-class OpenQuorumPort:
-    """Listen on the quorum port in any role, so that other members can ask for the status."""
-
-    for_ms: int
-    """The minimum time for which the port stays open."""
-
-
-@dataclass(frozen=True, slots=True)
 class AskNeighbor:
     """Ask member `sid` for its status on its quorum port, to choose a relay or to test a successor.
     The query carries this server's `status`. Answer with exactly one `NeighborAnswered`."""
@@ -551,7 +543,6 @@ Output = (
     | ConnectAll
     | Connect
     | ConnectSide
-    | OpenQuorumPort
     | AskNeighbor
     | AnswerNeighbor
     | Moved

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import signal
-import socket
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -101,11 +100,6 @@ class Tapped(Ensemble):
         until(lambda: all(metric(port, "zkd_leader_timeout_seconds") < 10 for port in ports))
         self.taps.armed.clear()
         self.taps.traps[kind] = trap
-
-    def listens(self, sid: int) -> bool:
-        """Whether a member's own quorum port is open."""
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self._ports[sid])) == 0
 
 
 @contextlib.contextmanager
@@ -200,10 +194,7 @@ def test_a_successor_whose_quorum_port_is_blocked_costs_no_role() -> None:
             move(members, successor)
         for sid, end in ends.items():
             assert "member.role" not in members.servers[sid].log.read_text()[end:]
-        until(lambda: not members.listens(successor))
         members.taps.blocked.clear()
         move(members, successor)
         assert members.leader() == successor
         members.all_serve()
-        move(members, leader)
-        until(lambda: not members.listens(successor))

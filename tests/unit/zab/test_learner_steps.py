@@ -33,7 +33,7 @@ from zkd.zab.electing.lists import Served, text_with
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import LEADER_CLOSED, DriverFault
 from zkd.zab.identities import statement
-from zkd.zab.leading.handover import PROBE_MS, PROBES
+from zkd.zab.leading.handover import PROBES
 from zkd.zab.learning.following import SIDE_DOUBLINGS
 from zkd.zab.learning.learner import Learner
 from zkd.zab.learning.learner import LearnerPhase as Phase
@@ -399,7 +399,7 @@ def test_an_invalid_activation_ends_the_connection(data):
         ({}, (Kind.IDENTITY, -1, b"{}"), []),
         ({}, (Kind.HAND_OVER, 0), [(MAIN, Kind.HAND_OVER, PROBES)]),
         ({"sid": 4}, (Kind.HAND_OVER, 0), []),
-        ({}, (Kind.REACH, 1), [o.OpenQuorumPort(2 * PROBE_MS), (MAIN, Kind.REACH, 1)]),
+        ({}, (Kind.REACH, 1), [(MAIN, Kind.REACH, 1)]),
         ({}, (Kind.REACH, 9), [(MAIN, Kind.REACH, 9)]),
     ],
 )

@@ -61,6 +61,15 @@ the narrow links that writes would meet."""
 
 _PROBE = Struct(">4sBqqqq")
 _PROBE_MARK = b"trip"
+
+KEEP: Final = b"keep"
+"""zkd's offer to use a connection that the lower ID has opened, and the answer that accepts it."""
+PING: Final = b"zkd-ping"
+"""zkd's request for a sign of life: a message, or the only bytes of a connection to either port."""
+PONG: Final = b"pong"
+PONG_BYTES: Final = 12
+"""The length of the answer to PING: PONG, and random bytes that identify the sender's process."""
+
 _DOUBT = Struct(">4sBqiq")
 _DOUBT_MARK = b"lead"
 _WILDCARDS = WILDCARDS | {""}

@@ -3,8 +3,9 @@
 Each lookup has its own thread. In the loop's pool, a few names that wait for DNS would hold up a
 name that is in /etc/hosts, and the end of the process.
 
-While DNS does not answer, a name keeps its last addresses, as in Apache ZooKeeper
-(`MultipleAddresses.recreateSocketAddress`). Otherwise no election could succeed during an outage.
+A name keeps its last addresses until a lookup finds new ones, whether DNS is silent, fails, or
+answers that the name does not exist. Otherwise no election could succeed during an outage of DNS.
+Apache ZooKeeper does the same for the other servers (`MultipleAddresses.recreateSocketAddress`).
 """
 
 from __future__ import annotations
@@ -55,9 +56,16 @@ async def resolve(host: str, port: int = 0, *, fresh: bool = False) -> list[Sock
     finally:
         with _lock:
             lookup.waiting.discard(done)
-    if places := lookup.places or (None if fresh else _last.get(host)):
+            places = lookup.places or (None if fresh else _last.get(host))
+    if places:
         return [place.at(port) for place in places]
     raise socket.gaierror(*lookup.error)
+
+
+def last(host: str) -> list[SocketAddress]:
+    """Return the addresses that a name had when a lookup last succeeded; none for an IP address."""
+    with _lock:
+        return _last.get(host, [])
 
 
 def _start(host: str) -> _Lookup:
@@ -79,12 +87,11 @@ def _run(host: str, lookup: _Lookup) -> None:
         lookup.error = error.args
     with _lock:
         del _running[host]
-        if lookup.places:
-            _last[host] = lookup.places
+        if places := lookup.places or _last.get(host):
+            _last.pop(host, None)  # the name that was looked up longest ago is forgotten first
+            _last[host] = places
             if len(_last) > NAMES_MAX:
                 del _last[next(iter(_last))]
-        elif lookup.error[0] == socket.EAI_NONAME:  # DNS has answered that the name is gone
-            _last.pop(host, None)
         for done in lookup.waiting:
             with suppress(RuntimeError):  # the loop is closed
                 done.get_loop().call_soon_threadsafe(done.set_result, None)

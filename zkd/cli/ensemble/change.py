@@ -66,7 +66,7 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
 
     Membership changes require reconfigEnabled=true on all servers, and either WRITE permission on
     /zookeeper/config or a superuser. It is normal for a quorum port to be reported as closed: only
-    the leader and members of a region listen on it.
+    voters and members of a region listen on it.
     """
     place = Grouping(given.pop("group"), given.pop("weight"))
 

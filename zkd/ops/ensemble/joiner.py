@@ -1,7 +1,7 @@
 """Checks whether a server is ready to join an ensemble or to move to another address.
 
 It has to run already, as a learner without a vote, and to have what the leader has. Its quorum port
-opens only when it leads; its election port is open.
+may stay closed until it votes; its election port is open.
 """
 
 from __future__ import annotations
@@ -73,14 +73,6 @@ def faults(joiner: Joiner) -> Iterator[Reason]:
             )
         elif reached.election != OPEN:
             yield _no_election_port(number, reached)
-        elif reached.quorum == OPEN and member.mode != "leader":
-            yield Reason(
-                "ports_swapped",
-                f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
-                "quorum port is open only on the leader: specify the quorum port of server "
-                f"{number} first, "
-                "then its election port",
-            )
     if any(reached.unknown for reached in joiner.reached):
         return
     if not member.status.serving:

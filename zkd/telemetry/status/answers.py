@@ -113,6 +113,8 @@ class Peer(TypedDict):
     """The ID and the address of each learner of this server that is not a member."""
     too_old: NotRequired[list[str]]
     """A sentence for each member whose release is too old."""
+    latent: NotRequired[list[list[str]]]
+    """The code and the text of each voter's unreachable port or lost name."""
     zxid: int
     node_count: int
     session_count: NotRequired[int]
@@ -216,6 +218,7 @@ class Gathered:
             found.append(Reason("unlisted_server", text))
         if self.peer is not None:
             found += (Reason("release_too_old", text) for text in self.peer.get("too_old", ()))
+            found += (Reason(*latent) for latent in self.peer.get("latent", ()))
         return found
 
     @property

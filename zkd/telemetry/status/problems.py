@@ -8,6 +8,7 @@ rules of conf/ that look at a longer time.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from math import inf
@@ -62,6 +63,12 @@ EVENT_LIMITS: Final = (
      "Check the server log for the reason, and the kernel log for OOM kills.", "out-of-memory"),
 )  # fmt: skip
 """An event of the timeline, a period in seconds, the events allowed in it, and the problem."""
+_LATENT: Final = {
+    "port_unreachable": "Open that port in the firewalls, and check that no other program has it. "
+    "Otherwise the next election can fail.",
+    "name_lost": "Restore the name in DNS or the hosts file before a server restarts.",
+}
+"""The remedies for the faults that a member finds at a voter. Their texts begin with `server N`."""
 _LEADERLESS: Final = ("looking", "read-only")
 _PAGES: Final = {
     "tree_damaged": "repair.md",
@@ -73,6 +80,8 @@ _PAGES: Final = {
     "unlisted_server": "sasl.md",
     "release_too_old": "operations.md",
     "clock_skew": "ensembles.md",
+    "port_unreachable": "ensembles.md",
+    "name_lost": "ensembles.md",
     "sequence_ceiling": "metrics.md",
     "tenant_near_limit": "tenants.md",
     "quota_near_limit": "limits.md",
@@ -214,6 +223,9 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         elif code == "unlisted_server":
             action = "Add that server, or stop it. TLS or SASL between servers keeps strangers out."
             yield Problem(WARNING, "unlisted_server", f"{complaint.capitalize()}.", action, None)
+        elif code in _LATENT and (about := re.match(r"server (\d{1,19}) ", complaint)):
+            text = f"S{complaint[1:]}."
+            yield Problem(WARNING, code, text, _LATENT[code], None, int(about[1]))
         elif code == "release_too_old":
             text = f"{complaint.capitalize()}."
             yield Problem(WARNING, "release_too_old", text, UPGRADE_NEXT, None)

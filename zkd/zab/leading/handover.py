@@ -169,7 +169,8 @@ class LeadershipTransfer:
     # ---- 2. probes
 
     def _ask_to_reach(self, candidate: int) -> None:
-        """Ask the intended successor to open its quorum port, and then the others to connect."""
+        """Ask the intended successor first, so that zkd 1.3.0 opens its quorum port, and then ask
+        the others to connect."""
         listens = candidate in self._reached
         wanted = (set(self._willing) if listens else {candidate}) - self._asked
         for handler in self._learners.in_phase(HandlerPhase.LIVE):

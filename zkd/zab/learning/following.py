@@ -19,7 +19,7 @@ from zkd.base.jute.quorum import PACKET_KIND, Authinfo, Kind, Packet, name
 from zkd.zab import outputs
 from zkd.zab.heartbeats import OPENING, Heartbeats
 from zkd.zab.inputs import TXN_ZXID, Txn
-from zkd.zab.leading.handover import PROBES, SuccessorProbe, probe_ms
+from zkd.zab.leading.handover import PROBES, SuccessorProbe
 from zkd.zab.leading.observer_master import HERE, ObserverMaster
 from zkd.zab.learning.reports import FOR_REPORTS, ForwardedSync, SessionReports, Upstream
 from zkd.zab.state import PeerState
@@ -201,12 +201,10 @@ class Following:
         self.upstream.send((Kind.HAND_OVER, 0, (to or 0).to_bytes(8, "big"), None))
 
     def _reach(self, successor: int) -> None:
-        """Handle REACH in a handover: open the quorum port if this server is the successor, or else
-        test the connection to the successor, if its address is known."""
+        """Handle REACH in a handover: test the connection to the successor, if that is another
+        server whose address is known."""
         state = self._state
-        if successor == state.sid:
-            state.out.append(outputs.OpenQuorumPort(2 * probe_ms(state)))
-        elif successor in state.committed.servers:
+        if successor != state.sid and successor in state.committed.servers:
             self._probe = SuccessorProbe(state, successor)
             return
         self.upstream.send((Kind.REACH, successor, None, None))

@@ -96,14 +96,27 @@ def test_a_name_keeps_its_addresses_while_dns_is_down(dns: Dns, silent: bool) ->
         hosts("zk1", fresh=True)
 
 
-def test_a_name_that_is_deleted_is_forgotten(dns: Dns) -> None:
-    hosts("zk1")
+def test_a_deleted_name_keeps_its_addresses_until_it_has_new_ones(dns: Dns) -> None:
+    before = hosts("zk1")
     dns.names = {}
+    assert hosts("zk1") == hosts("zk1") == before
     with pytest.raises(socket.gaierror):
         hosts("zk1", fresh=True)
-    dns.error = socket.EAI_AGAIN
-    with pytest.raises(socket.gaierror):
-        hosts("zk1")
+    dns.names = {"zk1": ["192.0.2.2"]}
+    assert hosts("zk1", fresh=True) == ["192.0.2.2"]
+    dns.names = {}
+    assert hosts("zk1") == ["192.0.2.2"]
+
+
+def test_a_name_in_use_outlasts_other_names(dns: Dns, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lookups, "NAMES_MAX", 2)
+    before = hosts("zk1", fresh=True)
+    for other in "abc":
+        dns.names = {other: ["192.0.2.9"]}
+        hosts(other)
+        with pytest.raises(socket.gaierror):
+            hosts("zk1", fresh=True)
+        assert hosts("zk1") == before
 
 
 def test_the_number_of_lookups_is_limited(dns: Dns, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -201,9 +201,8 @@ def test_a_fourth_voter_helps_nobody() -> None:
     ("election", "quorum", "mode", "codes", "facts"),
     [
         (OPEN, CLOSED, "follower", [], []),
-        (OPEN, OPEN, "leader", [], []),
+        (OPEN, OPEN, "observer", [], []),
         (CLOSED, OPEN, "follower", ["ports_swapped"], [2888, 3888]),
-        (OPEN, OPEN, "follower", ["ports_swapped"], [2888, "h4"]),
         (CLOSED, CLOSED, "follower", ["port_closed"], [3888, "h4"]),
         (SILENT, SILENT, "follower", ["port_silent"], [3888, "h4"]),
         (OPEN, CLOSED, "", ["no_answer"], ["h4:2181"]),

@@ -25,7 +25,9 @@ def test_a_port_that_moves_to_a_busy_address_waits_for_it(tmp_path, monkeypatch)
         log = mock.Mock(error=lambda event, **_: reports.put_nowait(event))
         monkeypatch.setattr(ports, "log", log)
         tasks, links = Tasks(loop, reports.put_nowait), mock.Mock(role_number=1)
-        port = ports.LearnerPorts(loop, loaded, LinkSettings(), None, links, lambda _: (), tasks)
+        port = ports.LearnerPorts(
+            loop, loaded, LinkSettings(), None, links, lambda _: (), tasks, b""
+        )
         port.listen_as_leader()
         await port._last_change
         with socket.create_server(("127.0.0.1", free_port())) as busy:

@@ -112,6 +112,13 @@ def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) 
     assert codes(Symptoms(**fields)) == [code]
 
 
+@pytest.mark.parametrize("code", ["port_unreachable", "name_lost"])
+def test_a_latent_fault_is_about_the_member_that_has_it(code: str) -> None:
+    (problem,) = problems(Symptoms(complaints=[Reason(code, "server 12 has it at zk12:2888")]))
+    assert (problem.code, problem.member) == (code, 12)
+    assert "zk12:2888" in problem.text
+
+
 @pytest.mark.parametrize(
     ("fields", "facts"),
     [

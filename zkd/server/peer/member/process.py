@@ -129,6 +129,7 @@ class MemberProcess:
         """Open the election port, serve until the process must stop, and close all ports."""
         loop, child = self.loop, self.child
         await self.network.election.port.start(child.retrying)
+        self.network.voters_changed()
         loop.add_reader(self.inbox.fd, self._on_inbox)
         loop.add_reader(child.control.fileno(), self._on_control)
         child.ready()
@@ -314,6 +315,7 @@ class MemberProcess:
             self.child.say(members=True)
         else:
             log.warning("member.without_vote", version=hex(membership.version))
+        self.network.voters_changed()
 
     # -- the timer -----------------------------------------------------------------------------
 
@@ -338,7 +340,7 @@ class MemberProcess:
         self.links.report_progress()
         self.learners.tick(now)
         self.headroom.tick(now, leads=isinstance(service.role, LeaderRole))
-        self.network.ports.tick(now)
+        self.network.ports.tick()
         self.releases.tick(now)
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:

@@ -262,8 +262,17 @@ def election_addresses(servers: Mapping[int, ServerLine]) -> dict[int, list[Addr
 
 
 def quorum_addresses(config: Config) -> list[Address]:
-    """Return the addresses on which this server listens while it leads."""
+    """Return the addresses on which this server listens for followers."""
     return [(address.host, address.quorum_port) for address in own_addresses(config)]
+
+
+def owns_quorum_port(config: Config) -> bool:
+    """Return whether this server may keep its quorum port open in every role. In Apache ZooKeeper
+    only the leader listens there, so a configuration may use the same address for another member
+    or for `observerMasterPort`."""
+    others = (line for line in config.membership.servers.values() if line.id != config.my_id)
+    taken = {(address.host, address.quorum_port) for line in others for address in line.addresses}
+    return taken.union(master_addresses(config)).isdisjoint(quorum_addresses(config))
 
 
 def master_addresses(config: Config) -> list[Address]:

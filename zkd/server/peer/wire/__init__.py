@@ -2,6 +2,7 @@
 
     election_port, election_connection    the election port, which carries notifications
     questions                             connections to that port for questions between members
+    probes                                testing that a member's ports admit new connections
     duplicates                            two servers with the same server ID
     quorum_port, link, link_writer        the leader's listener, and one connection to it
     history                               sending the log to a learner that is behind

@@ -220,7 +220,7 @@ class Duplicates:
 
     async def _warn_there(self, sid: int, address: Address, warning: bytes) -> None:
         """Warn the server at `address` that another server also has its ID, `sid`. This opens a new
-        connection, because a server with a lower ID never reads from the connections it opens."""
+        connection, because Apache ZooKeeper and zkd 1.3.0 do not read from one to a higher ID."""
         try:
             connection = await self._port.open(ElectionPeer(sid), [address])
         except OSError:

@@ -7,7 +7,8 @@ and time. Afterward it carries either notifications or questions between members
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import socket
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, cast
 
@@ -16,8 +17,22 @@ from zkd.base.escape import printable
 from zkd.base.jute import election, member_questions
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire.admission import REFUSAL
-from zkd.server.peer.wire.reachability import ANSWER_S, acknowledges, unanswered_ms
-from zkd.server.peer.wire.sockets import PLAIN, Address, Exchange, Security, SocketOptions, log
+from zkd.server.peer.wire.reachability import (
+    ANSWER_S,
+    acknowledges,
+    is_retransmitting,
+    round_trip_s,
+    unanswered_ms,
+)
+from zkd.server.peer.wire.sockets import (
+    PLAIN,
+    Address,
+    Exchange,
+    Security,
+    SocketOptions,
+    discard_unsent,
+    log,
+)
 
 REFUSAL_MAX = 1000
 """The maximum bytes that are logged of another server's explanation for refusing a connection."""
@@ -25,6 +40,12 @@ PREAMBLE_MAX = 64 << 10
 """The maximum number of bytes that the other server may send before the handshake is complete."""
 UNSENT_HIGH = 64 << 10
 """The unsent bytes at which a connection stops writing, and keeps only the newest notification."""
+DIAL_BACK_S = 0.25
+"""How long a server tries to connect back to a lower ID before it accepts that server's offer."""
+STALLED_S = 0.5
+"""When a sent notification is checked. Linux has then retransmitted it: that takes about 0.4 s."""
+ROUND_TRIPS = 8
+"""The round trips that a new connection may need, with TLS and SASL. They extend such limits."""
 
 
 def _end(transport: asyncio.BaseTransport, name: str) -> Address:
@@ -66,6 +87,10 @@ class ElectionPeer:
     """The last notification received from server `sid` on the current connection."""
     heard_at: float = 0.0
     connection: ElectionConnection | None = None
+    offer: ElectionConnection | None = None
+    """The connection that the lower ID has opened, until the higher ID has decided on it."""
+    pong: asyncio.Future[bytes] | None = None
+    """The answer of server `sid` to the last PING."""
     dialing: bool = False
     announced: tuple[Address, ...] = ()
     """The addresses in the initial message of server `sid`; tried first when connecting back."""
@@ -110,6 +135,9 @@ class ConnectionEvents(Protocol):
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
         """Make `connection` the one that carries notifications to and from the server `peer`."""
 
+    def stalled(self, peer: ElectionPeer) -> None:
+        """Handle a notification that the machine of the server `peer` does not acknowledge."""
+
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         """Handle a notification or other message from the server `peer`."""
 
@@ -153,8 +181,13 @@ class ElectionConnection(asyncio.Protocol):
         """Whether the other side has ended the connection."""
         self._transport: asyncio.Transport | None = None
         self.settled = False
-        """Whether the handshake is complete and the connection is usable. Stays False on a
-        connection for votes that this server opened to a higher ID, which is closed at once."""
+        """Whether the handshake is complete."""
+        self.is_offered = False
+        """Whether the lower ID, which has opened this connection, is willing to use it."""
+        self.decided = asyncio.Event()
+        """Set when this server's offer has been accepted, or the connection has ended."""
+        self.is_suspect = False
+        """Whether this server is trying to replace the connection, because it seems to be dead."""
         self.settled_at = 0.0
         self.address: Address = ("", 0)
         """The other side's IP address, and its election port if that is known."""
@@ -239,9 +272,10 @@ class ElectionConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._stop_timer()
         self.entered.set()
+        self.decided.set()
         self.hung_up = not self.reason and not isinstance(exc, TimeoutError)
         at_once = self._loop.time() - self._opened_at < self._settings.handshake_timeout_s
-        if self._awaits_first and at_once and not self.reason:
+        if self._awaits_first and at_once and not (self.reason or self.is_offered):
             self.reason = self.rejection = (
                 "it closed the connection after the TLS handshake; its ssl.quorum.trustStore may "
                 "lack the CA of this server"
@@ -297,13 +331,11 @@ class ElectionConnection(asyncio.Protocol):
                 self._talk.began(self)
         elif self._outgoing:
             assert self.peer is not None
-            if self.peer.sid > self._settings.my_id:
-                self.reason = "the server with the higher ID must open the connection"
-                assert self._transport is not None
-                self._transport.close()
-                return
             self.settled = True
-            self._events.settled(self.peer, self)
+            if self.peer.sid > self._settings.my_id:
+                self._offer(self.peer)
+            else:
+                self._events.settled(self.peer, self)
         else:
             assert self._initial is not None
             self.settled = True
@@ -313,6 +345,33 @@ class ElectionConnection(asyncio.Protocol):
             self._events.introduced(self, self._initial)
         if not self._waits:
             self._take_rest()
+
+    def _offer(self, peer: ElectionPeer) -> None:
+        """Offer this connection to a higher ID, which may be unable to connect back."""
+        peer.offer, self.is_offered = self, True
+        self.say(election.KEEP)
+        self._after(DIAL_BACK_S + ANSWER_S, lambda: self.abort("the offer was not answered"))
+
+    def hold(self, peer: ElectionPeer) -> None:
+        """Keep a connection from a lower ID while this server connects back. If that takes too
+        long, use the connection, provided that the lower ID has offered it."""
+
+        def decide() -> None:
+            if self.is_offered and peer.offer is self and not self.ended:
+                self.say(election.KEEP)
+                self._events.settled(peer, self)
+            else:
+                self.abort("the server with the higher ID must open the connection")
+
+        self.peer, peer.offer = peer, self
+        self._after(DIAL_BACK_S, decide)
+
+    def _keep_received(self, peer: ElectionPeer) -> None:
+        self.is_offered = True
+        if self._outgoing:
+            self._stop_timer()
+            self._events.settled(peer, self)
+            self.decided.set()
 
     def _take_rest(self) -> None:
         """Handle the bytes buffered during the handshake or a check for a duplicate server ID."""
@@ -337,6 +396,15 @@ class ElectionConnection(asyncio.Protocol):
     def _too_slow(self) -> None:
         self.refuse("it did not identify itself in time")
 
+    def _after(self, seconds: float, work: Callable[[], None]) -> None:
+        """Set the connection's only timer to `seconds`, and more on a long line."""
+
+        def expire() -> None:
+            self._timer = None
+            work()
+
+        self._timer = self._loop.call_later(seconds + self.line_s(), expire)
+
     def _stop_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
@@ -348,10 +416,13 @@ class ElectionConnection(asyncio.Protocol):
         if self._talk is not None and not self.reason:
             self._talk.received(data)
         peer = self.peer
-        if peer is None or peer.connection is not self:
+        if peer is None or self not in (peer.connection, peer.offer):
             return
         for message in self._messages.feed(data):
-            self._events.received(peer, message)
+            if peer.connection is self:
+                self._events.received(peer, message)
+            elif message == election.KEEP and peer.offer is self:
+                self._keep_received(peer)
 
     def flush(self) -> None:
         """Send the notification that waits in `peer.slot`, unless the send buffer is full."""
@@ -361,6 +432,21 @@ class ElectionConnection(asyncio.Protocol):
         message, peer.slot = peer.slot, None
         peer.last = message
         self._transport.write(election.frame(message))
+        if self._timer is None:
+            self._after(STALLED_S, self._check_delivery)
+
+    def _check_delivery(self) -> None:
+        peer = self.peer
+        if peer is not None and peer.connection is self and is_retransmitting(self._socket()):
+            self._events.stalled(peer)
+
+    def _socket(self) -> socket.socket | None:
+        transport = self._transport
+        return None if transport is None or self.ended else transport.get_extra_info("socket")
+
+    def line_s(self) -> float:
+        """Return the time that a new connection to the same server would spend on the line."""
+        return ROUND_TRIPS * round_trip_s(self._socket())
 
     def refuse(self, reason: str) -> None:
         """Close the connection, and log the reason."""
@@ -408,6 +494,12 @@ class ElectionConnection(asyncio.Protocol):
 
     def unanswered_ms(self) -> int:
         return unanswered_ms(self._transport)
+
+    def reset(self, reason: str) -> None:
+        """Abort the connection with a TCP reset, which does not wait behind unsent bytes."""
+        if self._transport is not None and not self.ended:
+            discard_unsent(self._transport)
+        self.abort(reason)
 
     def abort(self, reason: str) -> None:
         """Close the connection at once, unless `say_last` is still sending a last message."""

@@ -1,8 +1,8 @@
 """The election port: one connection for each pair of servers, notifications in both directions.
 
-Only the connection that the server with the higher ID has opened is kept. The server with the lower
-ID connects only to announce itself: it sends its initial message and closes, and the other server
-connects back.
+The connection that the server with the higher ID has opened is preferred. The server with the lower
+ID connects to announce itself, and the other server connects back. If it cannot, two zkd members
+agree to use the announcing connection (KEEP).
 
 Only the newest unsent notification for each server is kept. While one is waiting, attempts to
 connect to that server continue, with a back-off. A connection that is silent or malformed is logged
@@ -25,7 +25,7 @@ from zkd.base.attempts import Attempts
 from zkd.base.errors import OperatorError
 from zkd.base.jute import election
 from zkd.base.system.network import bind_code, show
-from zkd.server.peer.wire import sockets
+from zkd.server.peer.wire import probes, sockets
 from zkd.server.peer.wire.duplicates import Duplicates
 from zkd.server.peer.wire.election_connection import (
     ElectionConnection,
@@ -65,6 +65,8 @@ class ElectionNet:
         self.settings = settings
         self.events = events
         self.rng = rng
+        self.pong = election.PONG + rng.randbytes(election.PONG_BYTES - len(election.PONG))
+        """This process's answer to PING, on both of its ports."""
         self._members = {sid: tuple(addresses) for sid, addresses in members.items()}
         self._peers: dict[int, ElectionPeer] = {}
         self._entering: set[ElectionConnection] = set()
@@ -141,6 +143,25 @@ class ElectionNet:
             peer.connection.say(message)
         else:
             self._connect(peer)
+
+    async def ping(self, sid: int, within_s: float) -> bytes:
+        """Return the answer to PING on the connection to server `sid`; b"" if none comes."""
+        peer = self._peer(sid)
+        if peer.connection is None:
+            return b""
+        peer.pong = pong = self.loop.create_future()
+        peer.connection.say(election.PING)
+        await asyncio.wait([pong], timeout=within_s)
+        return pong.result() if pong.done() else b""
+
+    def line_s(self, sid: int) -> float:
+        """Return the time that a new connection to `sid` would spend on the line; 0 if unknown."""
+        peer = self._peers.get(sid)
+        return peer.connection.line_s() if peer and peer.connection else 0.0
+
+    def reconnect(self, sid: int) -> None:
+        """Make one attempt to connect to server `sid`. Its present connection stays until then."""
+        self.stalled(self._peer(sid))
 
     def delivered(self) -> bool:
         """Return whether at least one server has no unsent notification (Java's `haveDelivered`).
@@ -291,6 +312,11 @@ class ElectionNet:
                 continue
             larger = peer.sid > self.settings.my_id  # the peer connects back
             reason = "" if larger or connection.settled else connection.reason or "closed"
+            if peer.offer is connection:
+                # Otherwise the other server could take the two connections for two servers.
+                if peer.connection is not None and peer.connection.is_suspect:
+                    peer.connection.reset("it seems to be dead")
+                await connection.decided.wait()
             if not reason:
                 break
         peer.dialing = False
@@ -332,9 +358,10 @@ class ElectionNet:
         connection = ElectionConnection(self.loop, self.settings, self, where, None, "")
         self._admitting.add(connection)
         try:
-            await sockets.adopt(
-                self.loop, connection, sock, self.settings.security, None, explain=True
-            )
+            if not await probes.answered(self.loop, sock, self.pong):
+                await sockets.adopt(
+                    self.loop, connection, sock, self.settings.security, None, explain=True
+                )
         except OSError as e:
             log.warning("election.refused", peer=where, reason=str(e))
         finally:
@@ -370,7 +397,7 @@ class ElectionNet:
     def welcome(
         self, peer: ElectionPeer, connection: ElectionConnection, initial: election.Initial
     ) -> None:
-        """Keep an accepted connection if `peer` has the higher ID; else close it and dial back."""
+        """Keep an accepted connection if `peer` has the higher ID; else connect back."""
         peer.failures, peer.not_before = 0, 0.0
         if peer.sid < self.settings.my_id and initial.sid != election.ANONYMOUS:
             peer.announced, peer.expected = initial.addresses, True
@@ -379,32 +406,46 @@ class ElectionNet:
                 peer.announced = tuple(one for one in peer.announced if not is_loopback(one[0]))
                 if not peer.announced and peer.sid not in self._members:
                     peer.announced = (connection.address,)
-            if peer.connection is not None:
-                peer.connection.abort("the peer has restarted")
-            connection.abort("the server with the higher ID must open the connection")
+            for old in filter(None, (peer.connection, peer.offer)):
+                old.abort("the peer has connected again")
+            if peer.sid in self._members and not connection.ended:
+                connection.hold(peer)
+            else:
+                connection.abort("the server with the higher ID must open the connection")
             self._connect(peer)
             return
         self.settled(peer, connection)
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
-        old, peer.connection = peer.connection, connection
+        replaced = {peer.connection, peer.offer} - {connection}
+        peer.connection, peer.offer = connection, None
         connection.peer, peer.heard = peer, b""
         connection.settled_at = self.loop.time()
         peer.dials.clear()
         peer.announced, peer.expected = (), False
         peer.failures, peer.not_before = 0, 0.0
-        if old is not None:
+        for old in filter(None, replaced):
             old.abort("another connection has replaced it")
         log.info("election.connected", per=peer.sid, sid=peer.sid, peer=connection.where)
         if peer.slot is None:
             peer.slot = peer.last
         connection.flush()
 
+    def stalled(self, peer: ElectionPeer) -> None:
+        if peer.connection is not None:
+            peer.connection.is_suspect = True
+        self._connect(peer)
+
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         self._rejections.pop(peer.sid, None)
         if election.is_notification(message):
             peer.heard, peer.heard_at = message, self.loop.time()
-        if not self.duplicates.warned(peer, message):
+        if message == election.PING:
+            self.say(peer.sid, self.pong)
+        elif len(message) == election.PONG_BYTES and message.startswith(election.PONG):
+            if peer.pong is not None and not peer.pong.done():
+                peer.pong.set_result(message)
+        elif not self.duplicates.warned(peer, message):
             self.events.on_message(peer.sid, message)
 
     def opened(self, connection: ElectionConnection) -> None:
@@ -420,6 +461,8 @@ class ElectionNet:
         peer = connection.peer
         if peer is not None and connection.rejection:
             self._note_rejection(peer, connection.rejection)
+        if peer is not None and peer.offer is connection:
+            peer.offer = None
         if peer is None or peer.connection is not connection:
             return
         peer.connection = None

@@ -40,8 +40,8 @@ MAGIC: Final = bytes.fromhex("5f2435013501edcc")
 IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
 REJECTED: Final = "it rejected this server's credentials"
 TOKEN_MAX: Final = 60 << 10
-_NO_SUCH_NAME: Final = (1, 4, socket.EAI_NONAME)
-"""The errors for an unknown host name: HOST_NOT_FOUND and NO_DATA of netdb.h, and EAI_NONAME."""
+_NO_SUCH_NAME: Final = (1, 4)
+"""The errors for an address without a name: HOST_NOT_FOUND and NO_DATA of netdb.h."""
 STEPS_MAX: Final = 6
 """The maximum number of SASL tokens that one side of a login may send; Kerberos needs three."""
 LAST_WORD_S: Final = 0.05
@@ -327,10 +327,11 @@ class QuorumLogins:
 
 
 def canonical_name(host: str) -> str:
-    """Return a host's reverse DNS name, or `host` if it has none. Raises OSError if DNS is down."""
+    """Return a host's reverse DNS name, or `host` if it has none. Raises OSError if DNS is down, or
+    if `host` itself does not resolve."""
     try:
         return socket.gethostbyaddr(host)[0]
-    except (socket.herror, socket.gaierror) as error:
+    except socket.herror as error:
         if error.errno in _NO_SUCH_NAME:
             return host
         raise

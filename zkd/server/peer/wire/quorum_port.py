@@ -1,6 +1,6 @@
 """The quorum port: the leader's listener and the learner's connection attempts.
 
-A `LearnerListener` is started and closed with a role (member/network/ports.py). A learner connects
+member/network/ports.py starts and closes each `LearnerListener`. A learner connects
 with `connect`, in several attempts, because the leader may not listen yet. A learner's new
 connection replaces its old connection, which the core ends, unless two servers have the same ID
 (duplicates.py). Source: `quorum/Leader.java` (`LearnerCnxAcceptor`), `quorum/Learner.java`
@@ -20,7 +20,7 @@ from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
 from zkd.base.jute.election import ANONYMOUS
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.base.system.network import bind_code, show
-from zkd.server.peer.wire import sockets
+from zkd.server.peer.wire import probes, sockets
 from zkd.server.peer.wire.duplicates import Replacements, fit
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkEvents
 from zkd.server.peer.wire.reachability import ANSWER_S
@@ -70,10 +70,13 @@ class LearnerListener:
         events: LearnerEvents,
         addresses: Callable[[int], Sequence[Address]] = lambda sid: (),
         asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
+        pong: bytes = b"",
     ) -> None:
         """`addresses` returns a member's configured addresses. `asked` must answer and close each
-        connection that begins with NEIGHBOUR, a member's request for this server's relay status."""
+        connection that begins with NEIGHBOUR, a member's request for this server's relay status.
+        `pong` is the answer to probes, if the port takes any."""
         self.asked = asked
+        self._pong = pong
         self.loop = loop
         self.addresses = addresses
         self.settings = settings
@@ -127,7 +130,10 @@ class LearnerListener:
         )
         self._entering.add(link)
         try:
-            await sockets.adopt(self.loop, link, sock, settings.security, None)
+            if self._pong and await probes.answered(self.loop, sock, self._pong):
+                self._entering.discard(link)
+            else:
+                await sockets.adopt(self.loop, link, sock, settings.security, None)
         except OSError as e:
             self._entering.discard(link)
             log.warning("learner.refused", peer=where, reason=str(e) or "it has disconnected")

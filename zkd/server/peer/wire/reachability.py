@@ -58,6 +58,14 @@ def unanswered_ms(transport: asyncio.Transport | None) -> int:
     return silent_ms if unanswered or probes > 1 else 0
 
 
+def is_retransmitting(sock: socket.socket | None) -> bool:
+    """Return whether sent data has timed out in the kernel, and is still not acknowledged."""
+    try:
+        return sock is not None and _tcp_info(sock)[0] > 0
+    except OSError:
+        return False
+
+
 async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
     """Return whether the remote kernel answers a TCP keep-alive probe within `within_s` seconds.
     The probe is sent as soon as the connection has been idle for a second."""

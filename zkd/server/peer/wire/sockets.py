@@ -15,6 +15,7 @@ import ssl
 import struct
 import traceback
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Protocol
@@ -342,20 +343,29 @@ async def _server_tls(
     """Return the TLS context for an accepted socket, or None if plain. An error closes `sock`."""
     if security.server_tls is None or not security.either:
         return security.server_tls() if security.server_tls else None
+    tls = await peek(loop, sock, 1, security.first_byte_s) == TLS_HANDSHAKE
+    log.info("quorum.accepted", peer=other_side(sock), tls=tls)
+    return security.server_tls() if tls else None
+
+
+async def peek(
+    loop: asyncio.AbstractEventLoop, sock: socket.socket, size: int, within_s: float
+) -> bytes:
+    """Return up to `size` of a socket's first bytes, and leave them unread; b"" if none come in
+    time. An error closes `sock`."""
     heard = asyncio.Event()
     loop.add_reader(sock.fileno(), heard.set)
     try:
-        await asyncio.wait_for(heard.wait(), security.first_byte_s)
-        tls = sock.recv(1, socket.MSG_PEEK) == TLS_HANDSHAKE
-    except TimeoutError:
-        tls = False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                await heard.wait()
+        first = sock.recv(size, socket.MSG_PEEK) if heard.is_set() else b""
     except BaseException:
         loop.remove_reader(sock.fileno())
         sock.close()
         raise
     loop.remove_reader(sock.fileno())
-    log.info("quorum.accepted", peer=other_side(sock), tls=tls)
-    return security.server_tls() if tls else None
+    return first
 
 
 # -- listening ---------------------------------------------------------------------------------

@@ -9,13 +9,14 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from election_ports import Group, security
+from election_ports import Group, Raw, security
 from net_support import LOCAL, OnLoop, has_ipv6, until
 
 from tests.harness.errors import raises
 from tests.harness.servers import free_port
+from zkd.base.jute.election import KEEP, encode_initial, frame
 from zkd.base.system import lookups
-from zkd.server.peer.wire import sockets
+from zkd.server.peer.wire import election_connection, sockets
 
 
 @pytest.fixture
@@ -55,6 +56,88 @@ def test_every_pair_talks_over_the_connection_of_the_larger_id(
                     assert peer.connection._outgoing == (sid > other)
                 group.nets[sid].connect_all()  # does nothing
             assert not unreachable
+
+    on_loop(work())
+
+
+@pytest.mark.parametrize("login", [False, True])
+@pytest.mark.parametrize("blocked", [1, 2])
+@pytest.mark.parametrize("hangs", [False, True])
+def test_one_direction_is_enough(
+    on_loop: OnLoop, monkeypatch: pytest.MonkeyPatch, hangs: bool, blocked: int, login: bool
+) -> None:
+    dial = sockets.dial
+
+    async def work() -> None:
+        async def filtered(loop: asyncio.AbstractEventLoop, addresses: Any, *more: Any) -> Any:
+            if list(addresses) != group.members[blocked]:
+                return await dial(loop, addresses, *more)
+            if hangs:
+                await asyncio.Event().wait()
+            raise ConnectionRefusedError
+
+        monkeypatch.setattr(sockets, "dial", filtered)
+        async with Group((1, 2)) as group:
+            more = {"security": security(b"12345678")} if login else {}
+            one, two = await group.start(1, **more), await group.start(2, **more)
+            one.send(2, b"1")
+            two.send(1, b"2")
+            await until(lambda: group.events[1].messages and group.events[2].messages)
+            assert set(group.events[1].messages) == {(2, b"2")}
+            assert set(group.events[2].messages) == {(1, b"1")}
+
+    on_loop(work())
+
+
+def test_an_offer_is_not_taken_if_both_directions_work(
+    on_loop: OnLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(election_connection, "DIAL_BACK_S", 60.0)  # whatever the machine's load
+
+    async def work() -> None:
+        async with Group((1, 2)) as group:
+            one, two = await group.start(1, back_off_s=(60.0, 60.0)), await group.start(2)
+            one.send(2, b"1")
+            await until(lambda: group.events[2].messages)
+            await until(lambda: len(one.connections) == len(two.connections) == 1)
+            assert [connection._outgoing for connection in two.connections] == [True]
+
+    on_loop(work())
+
+
+def test_a_lower_id_that_makes_no_offer_gets_no_byte(on_loop: OnLoop) -> None:
+    async def work() -> None:
+        async with Group((1, 2)) as group:
+            two = await group.start(2)
+            two.send(1, b"vote")
+            one = await Raw.connect(two.listening[0][1])
+            one.writer.write(encode_initial(1, group.members[1], many=False))
+            assert await one.ended()
+            await one.close()
+
+    on_loop(work())
+
+
+def test_a_higher_id_that_ignores_offers_gets_no_vote_with_them(on_loop: OnLoop) -> None:
+    """Apache ZooKeeper and zkd 1.3.0 close the connection, and connect back."""
+
+    async def work() -> None:
+        async with Group((1, 2)) as group:
+            arrived: asyncio.Queue[Raw] = asyncio.Queue()
+            async with await asyncio.start_server(
+                lambda *ends: arrived.put_nowait(Raw(*ends)), *group.members[2][0]
+            ):
+                one = await group.start(1, back_off_s=(60.0, 60.0))
+                one.send(2, b"vote")
+                offer = await arrived.get()
+                offer.writer.write_eof()
+                first = encode_initial(1, group.members[1], many=False)
+                assert await offer.reader.read() == first + frame(KEEP)
+                await offer.close()
+                back = await Raw.connect(one.listening[0][1])
+                back.writer.write(encode_initial(2, group.members[2], many=False))
+                assert await back.reader.readexactly(8) == frame(b"vote")
+                await back.close()
 
     on_loop(work())
 

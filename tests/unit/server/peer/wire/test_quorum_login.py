@@ -117,6 +117,17 @@ def test_a_withdrawn_canonical_name_is_not_kept(monkeypatch: pytest.MonkeyPatch)
     assert login.canonical_name("zk2") == "zk2"
 
 
+def test_a_host_that_dns_forgets_gets_no_other_canonical_name(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def look_up(host: str) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "gethostbyaddr", look_up)
+    with pytest.raises(socket.gaierror):
+        login.canonical_name("zk2")
+
+
 def test_a_stranger_is_told_and_then_kept_out(config: MakeConfig) -> None:
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         server = QuorumLogins(config(), loop).server()

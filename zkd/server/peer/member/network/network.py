@@ -5,6 +5,7 @@ QuorumLinks (links.py)          exchanges packets over the quorum connections
 LeaderConnector (connector.py)  opens those connections as a learner
 LearnerPorts (ports.py)         accepts them as a leader, observer master or relay
 SyncTransfers (transfers.py)    transfers parts of the log, and snapshots
+VoterChecks (checks.py)         tests the voters' names and ports between elections
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from zkd.server.peer.member.clients.service import ClientService
 from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.metrics import MemberMetrics
+from zkd.server.peer.member.network.checks import VoterChecks
 from zkd.server.peer.member.network.connector import LeaderConnector
 from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.member.network.ports import LearnerPorts
@@ -41,6 +43,8 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.votes import Notification, ServerState
 
 _STATES: Final = frozenset(ServerState)
+PROBED_MAX: Final = 1024
+"""The most servers that are remembered to answer probes. Strangers count, because they may join."""
 
 
 class ElectionChannel:
@@ -61,6 +65,9 @@ class ElectionChannel:
         self.port = ElectionNet(loop, own, members, self, random.Random())
         self.with_clickhouse: dict[int, bool] = {}
         """By server, whether its last notification has stated `clickhouse.extensions`."""
+        self.probed: set[int] = set()
+        """The servers whose last notification has stated that they answer probes."""
+        self._is_probed = settings.owns_quorum_port(config)
         self._has_clickhouse = config.clickhouse_extensions
         self._sid = config.my_id or 0
         self._looking = b""
@@ -97,6 +104,10 @@ class ElectionChannel:
         )
         if self._has_clickhouse:
             self.with_clickhouse[sid] = identities.announces_clickhouse(vote.config)
+        if identities.announces_probes(vote.config) and len(self.probed) < PROBED_MAX:
+            self.probed.add(sid)
+        else:
+            self.probed.discard(sid)
         self._driver.feed(i.Notified(sid, notification))
 
     def notify(self, output: o.Notify) -> None:
@@ -107,6 +118,7 @@ class ElectionChannel:
             vote.identity,
             roll_call=vote.roll_call,
             clickhouse=self._has_clickhouse,
+            probes=self._is_probed,
             founds=vote.founds,
             marks={output.to_sid: vote.mark} if vote.mark else None,
             extent=vote.extent,
@@ -166,8 +178,19 @@ class Network:
         )
         self.connector = LeaderConnector(loop, config, link, driver, links, remote, tasks)
         self.ports = LearnerPorts(
-            loop, config, link, driver, links, self.connector.addresses, tasks
+            loop,
+            config,
+            link,
+            driver,
+            links,
+            self.connector.addresses,
+            tasks,
+            self.election.port.pong,
         )
+        self.checks = VoterChecks(
+            config, self.election.port, tasks,
+            probed=self.election.probed, own_name_moved=self.ports.move,
+        )  # fmt: skip
         wait_s = min(FLUSH_WITHIN_S, config.init_limit * config.tick_time / 1000 / 8)
         refresh_tree = partial(refresh_tree_file, config, wait_s)
         self.transfers = SyncTransfers(
@@ -195,9 +218,8 @@ class Network:
             o.ConnectAll: lambda _: election.port.connect_all(),
             o.Connect: self.connector.connect,
             o.ConnectSide: self.connector.connect_side,
-            o.OpenQuorumPort: self.ports.open_for_handover,
-            o.AskNeighbor: self.ports.relay.ask,
-            o.AnswerNeighbor: self.ports.relay.answer,
+            o.AskNeighbor: self.ports.quorum.ask,
+            o.AnswerNeighbor: self.ports.quorum.answer,
             o.SendPackets: links.send_packets,
             o.SendProposals: links.send_proposals,
             o.SendInforms: links.send_informs,
@@ -213,6 +235,12 @@ class Network:
         """Use the addresses of the current configuration for later connections."""
         self.election.members_changed()
         self.connector.members_changed()
+
+    def voters_changed(self) -> None:
+        """Open the quorum port if this server votes, and check the voters of the configuration in
+        force. Also called at the start."""
+        self.ports.update()
+        self.checks.update()
 
     def listen_at_own_line(self) -> None:
         """Move the listening ports if this server's addresses have changed. Connections stay."""

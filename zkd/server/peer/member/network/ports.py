@@ -1,17 +1,15 @@
 """The ports on which a member accepts learners.
 
-Normally the quorum port is open while this server leads, and the observer master port while it
-follows. In a region (docs/development/regions.md), the quorum port stays open between roles, for
-the region's other members. The successor in a leader handover also opens it, for a limited time.
+A voter's quorum port is open in every role, so that the others can test it before this server must
+lead. So is the quorum port of a member of a region (docs/development/regions.md). The observer
+master port is open while this server follows.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-import math
 from collections.abc import Callable, Coroutine, Sequence
-from time import monotonic
 from typing import Any, Final
 
 from zkd.base.attempts import Attempts
@@ -53,8 +51,10 @@ class LearnerPorts:
         links: QuorumLinks,
         addresses: Callable[[int], Sequence[Address]],
         tasks: Tasks,
+        pong: bytes,
     ) -> None:
-        """Start with all ports closed. `addresses` returns a member's quorum port addresses."""
+        """Start with all ports closed. `addresses` returns a member's quorum port addresses.
+        `pong` is the answer to probes."""
         self._loop = loop
         self._config = config
         self._settings = link_settings
@@ -62,17 +62,26 @@ class LearnerPorts:
         self._links = links
         self._addresses = addresses
         self._tasks = tasks
-        self.relay = RelayPort(loop, config, driver, link_settings, links, addresses, tasks)
-        self.binds = self.relay.binds
+        self.quorum = QuorumPort(loop, config, driver, link_settings, links, addresses, tasks, pong)
+        self.binds = self.quorum.binds
+        self._has_neighbors = self._stays_open = False
         self._listener: LearnerListener | None = None
         self._own_addresses: Callable[[Config], list[Address]] = settings.quorum_addresses
         """Returns the addresses on which the present role listens."""
         self._last_change: asyncio.Task[None] | None = None
         """The latest task that opens or closes a port. The next one waits for it to finish."""
 
+    def update(self) -> None:
+        """Open the quorum port if this server votes in the configuration in force."""
+        config = self._config
+        votes = any(line.id == config.my_id for line in config.membership.voters())
+        self._stays_open = self._has_neighbors or (votes and settings.owns_quorum_port(config))
+        if self._stays_open:
+            self.quorum.open(self._last_change)
+
     def listen_as_leader(self) -> None:
-        if self.relay.opened:
-            self.relay.leads()
+        if self.quorum.opened:
+            self.quorum.leads()
         else:
             self._open(settings.quorum_addresses, self._settings)
 
@@ -86,36 +95,33 @@ class LearnerPorts:
         """Open the quorum port if this learner's region has other members, which may connect."""
         role = self._driver.core.role if self._driver.core is not None else None
         if isinstance(role, Learner) and role.neighbors is not None:
-            self.relay.open(self._last_change)
-
-    def open_for_handover(self, output: o.OpenQuorumPort) -> None:
-        """Open the quorum port for a time, so that others can test it before this server leads."""
-        self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
+            self._has_neighbors = True
+            self.update()
 
     def move(self) -> None:
         """Move the open ports to this server's present addresses. Learners stay connected."""
-        self.relay.move()
+        self.quorum.move()
         if self._last_change is not None:
             work = self._move(self._links.role_number, self._last_change)
             self._last_change = self._tasks.spawn(work)
 
-    def tick(self, now: float) -> None:
-        """Close a quorum port that was opened for a leader handover, if the handover's time is up
-        and this server is a serving learner. `zkd ensemble add` would complain of the open port."""
-        core, relay = self._driver.core, self.relay
-        if relay.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
-            self._last_change = self._tasks.spawn(relay.free(self._last_change))
+    def tick(self) -> None:
+        """Close the quorum port of a server that has lost its vote, once it serves as a learner."""
+        if self.quorum.opened and not self._stays_open:
+            core = self._driver.core
+            if core is not None and core.serving and isinstance(core.role, Learner):
+                self._last_change = self._tasks.spawn(self.quorum.free(self._last_change))
 
     def role_over(self) -> None:
-        """Close the listening port of the role that has ended. The relay port stays open."""
-        self.relay.role_over()
+        """Close the listening port of the role that has ended. A `QuorumPort` stays open."""
+        self.quorum.role_over()
         if self._last_change is not None:
             self._last_change = self._tasks.spawn(self._free(self._last_change))
 
     async def close(self) -> None:
         if self._listener is not None:
             await self._listener.close("the server is shutting down")
-        await self.relay.close()
+        await self.quorum.close()
 
     def _open(self, addresses: Callable[[Config], list[Address]], link: LinkSettings) -> None:
         self._own_addresses = addresses
@@ -159,9 +165,9 @@ class LearnerPorts:
             await listener.free("the role has ended")
 
 
-class RelayPort:
-    """A quorum port that stays open between roles, so that the members of a region can ask for each
-    other's status at any time. A learner is admitted only if the current role can feed it."""
+class QuorumPort:
+    """A quorum port that stays open between roles, so that other members can probe it, or ask for
+    this server's status, at any time. It admits a learner only if the role can feed it."""
 
     def __init__(
         self,
@@ -172,6 +178,7 @@ class RelayPort:
         links: QuorumLinks,
         addresses: Callable[[int], Sequence[Address]],
         tasks: Tasks,
+        pong: bytes,
     ) -> None:
         self._loop = loop
         self._config = config
@@ -183,11 +190,10 @@ class RelayPort:
         self.opened = False
         self.binds = Attempts()
         """The failures to listen for learners, in any role."""
-        self._until = 0.0
         self._opening: asyncio.Task[None] | None = None
         self._tried = asyncio.Event()
         """Set after the first attempt to bind the port, whether that succeeded or failed."""
-        self._listener = LearnerListener(loop, link_settings, self, addresses, self._asked)
+        self._listener = LearnerListener(loop, link_settings, self, addresses, self._asked, pong)
         self._waiting: dict[Link, list[Packet]] = {}
         """The incoming connections not admitted yet, each with the packets received so far."""
         self._askers: dict[int, Link] = {}
@@ -198,9 +204,8 @@ class RelayPort:
 
     # -- the port ------------------------------------------------------------------------------
 
-    def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
-        """Listen at least until the monotonic time `until`, once the task `before` has ended."""
-        self._until = max(self._until, until)
+    def open(self, before: asyncio.Task[None] | None) -> None:
+        """Listen, once the task `before` has ended."""
         if not self.opened:
             self.opened = True
             self._opening = self._tasks.spawn(self._listen(before))
@@ -212,10 +217,6 @@ class RelayPort:
             self._tried.clear()
             self._opening = self._tasks.spawn(self._listen(self._opening))
 
-    def is_expired(self, now: float) -> bool:
-        """Return whether the port is still open after the time for which it was opened."""
-        return self.opened and now > self._until
-
     def free(self, before: asyncio.Task[None] | None) -> Coroutine[Any, Any, None]:
         """Stop listening. Return a coroutine that closes the port after the task `before`."""
         assert self._opening is not None
@@ -225,7 +226,7 @@ class RelayPort:
 
     async def _free(self, tasks: list[asyncio.Task[None]]) -> None:
         await asyncio.wait(tasks)
-        await self._listener.free("the handover is over")
+        await self._listener.free("this server no longer votes")
 
     async def _listen(self, before: asyncio.Task[None] | None) -> None:
         if before is not None:

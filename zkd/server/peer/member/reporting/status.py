@@ -321,6 +321,8 @@ class MemberStatus:
             answer["unlisted"] = others
         if too_old := self._releases.too_old():
             answer["too_old"] = too_old
+        if latent := self._network.checks.problems():
+            answer["latent"] = [[reason.code, reason.text] for reason in latent]
         if service.leads:
             answer["proposal_sizes"] = self._metrics.proposal_sizes
         elif core.server_state is ServerState.OBSERVING:
