@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replacing
+from zkd.config.reader import GivenKey
 from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.ops.migration import unit_files
 from zkd.ops.migration.record import MigrationRecord
@@ -52,12 +53,17 @@ def _mount_unit(point: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
 
-def install(record: MigrationRecord, drop_in: str) -> None:
+def _wait_unit(point: str) -> str:
+    return f"{_mount_unit(point).removesuffix('.mount')}-wait.service"
+
+
+def install(record: MigrationRecord, carried: Sequence[GivenKey]) -> None:
     """Write zkd's drop-in, and mount zkd's directories. Raises OperatorError and OSError."""
-    _write(_drop_in(record), drop_in)
+    _write(_drop_in(record), unit_files.drop_in(carried))
     for point, source in record.mounts.items():
-        text = unit_files.bind_mount(Path(source).resolve(), Path(point))
-        _write(_UNITS / _mount_unit(point), text)
+        directory, wait = Path(source).resolve(), _wait_unit(point)
+        _write(_UNITS / wait, unit_files.volume_wait(directory, carried))
+        _write(_UNITS / _mount_unit(point), unit_files.bind_mount(directory, Path(point), wait))
     systemctl("daemon-reload")
     mount(record)
 
@@ -75,8 +81,9 @@ def mount(record: MigrationRecord) -> None:
 def uninstall(record: MigrationRecord) -> None:
     """Undo `install`. Raises OperatorError and OSError."""
     for point in record.mounts:
-        stop_unit(_mount_unit(point))
-        _remove(_UNITS / _mount_unit(point))
+        for unit in (_mount_unit(point), _wait_unit(point)):
+            stop_unit(unit)
+            _remove(_UNITS / unit)
         with suppress(OSError):  # it was never created
             Path(point).rmdir()
     _remove(_drop_in(record))

@@ -19,7 +19,7 @@ from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
 from zkd.ops.ensemble.secured.installation import LOG_NAME, run_step, service_user
 from zkd.ops.local import units
 from zkd.ops.local.first_directories import data_in, initialize, put_data_aside
-from zkd.ops.migration import host_units, unit_files
+from zkd.ops.migration import host_units
 from zkd.ops.migration.old_server import PID_NAME
 from zkd.ops.migration.plan import MigrationPlan
 from zkd.ops.migration.record import MigrationRecord, new_stamp
@@ -120,7 +120,7 @@ def install(plan: MigrationPlan, record: MigrationRecord) -> None:
         make_directory(directory)
         set_access(directory, 0o700, user.uid, user.gid)
     if new.by_systemd:
-        host_units.install(record, unit_files.drop_in(plan.surroundings.carried))
+        host_units.install(record, plan.surroundings.carried)
     with record.new.as_user():
         for name in ("myid", LOG_NAME):  # an earlier attempt may have left these files
             Path(record.new_dirs[0], name).unlink(missing_ok=True)

@@ -28,6 +28,7 @@ from zkd.ops.migration import jvm, unit_files
 from zkd.ops.migration.services import (
     ManagedServer,
     command_lines,
+    service_of,
     systemctl,
     unit_properties,
     unit_words,
@@ -119,21 +120,23 @@ class OldServer:
             found.append(line)
         return found
 
-    def directives(self) -> list[GivenKey]:
-        """Return the directives of the unit, with its order and its slice as systemd has derived
-        them. A drop-in for all services applies to zkd anyway. Raises OperatorError."""
+    def directives(self) -> dict[str, list[GivenKey]]:
+        """Return the directives of the unit by their sections. The dependencies and the slice are
+        systemd's. A drop-in for all services applies to zkd anyway. Raises OperatorError."""
         if not self.unit:
-            return []
+            return {}
         name, paths = self.unit["Id"], [self.unit["FragmentPath"]]
         paths += [
             path for path in unit_words(self.unit["DropInPaths"]) if "/service.d/" not in path
         ]
         texts = {path: read_file(Path(path)).decode(errors="replace") for path in paths if path}
-        found = [given for given in unit_files.directives(name, texts) if given.name != "Slice"]
-        if self.unit["Slice"] != "system.slice":
-            found.append(GivenKey("Slice", unit_words(self.unit["Slice"])[0], name))
-        later = [other for other in unit_words(self.unit["Before"]) if other.endswith(".service")]
-        return [*found, *(GivenKey("Before", other, other) for other in later)]
+        sections = unit_files.directives(name, texts)
+        lists = {kind: unit_words(self.unit.get(kind, "")) for kind in unit_files.PROPERTIES}
+        sections.setdefault("[Unit]", []).extend(unit_files.dependencies(lists))
+        service = [given for given in sections.get("[Service]", []) if given.name != "Slice"]
+        if lists["Slice"] != ["system.slice"]:
+            service.append(GivenKey("Slice", lists["Slice"][0], name))
+        return sections | {"[Service]": service}
 
     def dependents(self, *kinds: str) -> list[str]:
         """Return the units in these properties of the unit, such as RequiredBy."""
@@ -286,12 +289,10 @@ def _is_edited(server: OldServer, since: float) -> bool:
 def _unit_of(pid: int) -> dict[str, str]:
     """Return the properties of the unit that exists to run a process, if there is one. A server
     that was started from cron or ssh is in their unit, which must not be stopped."""
-    groups = Path(f"/proc/{pid}/cgroup").read_text()
-    found = re.search(r"^(?:0:|\d+:name=systemd):(?:/[^/]+\.slice)*/([^/]+\.service)", groups, re.M)
-    if found is None or not Path("/run/systemd/system").is_dir():
+    if not (name := service_of(pid)):
         return {}
-    unit = unit_properties(found[1])
-    is_own = unit["MainPID"] == str(pid) or _OWN_UNIT.search(found[1] + unit.get("ExecStart", ""))
+    unit = unit_properties(name)
+    is_own = unit["MainPID"] == str(pid) or _OWN_UNIT.search(name + unit.get("ExecStart", ""))
     return unit if is_own and unit["Transient"] == "no" else {}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import resource
 import shlex
 import signal
@@ -171,6 +172,21 @@ def stop_unit(unit: str) -> None:
         systemctl("stop", "--job-mode=ignore-requirements", "--", unit)
         if unit_properties(unit)["ActiveState"] == "failed":  # a JVM exits with 143
             systemctl("reset-failed", "--", unit)
+
+
+def service_of(pid: int) -> str:
+    """Return the systemd service that contains a process, or "". Raises OSError."""
+    groups = Path(f"/proc/{pid}/cgroup").read_text()
+    found = re.search(r"^(?:0:|\d+:name=systemd):(?:/[^/]+\.slice)*/([^/]+\.service)", groups, re.M)
+    return found[1] if found and Path("/run/systemd/system").is_dir() else ""
+
+
+def has_settled(unit: str, stopped: int) -> bool:
+    """Whether systemd has either restarted or ended a unit whose main process was `stopped`. Raises
+    OperatorError."""
+    state = unit_properties(unit)
+    is_at_rest = state["ActiveState"] in ("active", "inactive", "failed") and not state["Job"]
+    return is_at_rest and state["MainPID"] != str(stopped)
 
 
 def unit_properties(unit: str) -> dict[str, str]:

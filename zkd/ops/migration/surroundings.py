@@ -9,7 +9,7 @@ gives it up with `--set NAME=`.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from fnmatch import fnmatchcase
@@ -19,7 +19,7 @@ from zkd.config import Finding, Level
 from zkd.config.reader import GivenKey
 from zkd.ops.migration import algorithms
 from zkd.ops.migration.settings import SET, Fate, MigratedSetting
-from zkd.ops.migration.unit_files import DEPENDENCIES
+from zkd.ops.migration.unit_files import DEPENDENCIES, section_of
 
 
 class _Kind(Enum):
@@ -31,6 +31,9 @@ class _Kind(Enum):
     PROTECTS = auto()
     """It goes into zkd's unit. Without a unit, it is UNKNOWN."""
     UNKNOWN = auto()
+
+
+_FOR_ZKDS_UNIT: Final = (_Kind.CARRIED, _Kind.PROTECTS)
 
 
 class _Rule(NamedTuple):
@@ -176,8 +179,16 @@ class OldSurroundings:
             )
             self._take(option, _Rule(_Kind.LOST, mend))
 
-    def take_unit(self, directives: Sequence[GivenKey]) -> None:
-        """Take the directives of the old unit."""
+    def take_unit(self, sections: Mapping[str, Sequence[GivenKey]]) -> None:
+        """Take the directives of the old unit, by their sections."""
+        directives = []
+        for section, lines_there in sections.items():
+            for given in lines_there:
+                can_be_carried = _rule_of(given.name, _UNIT_RULES).kind in _FOR_ZKDS_UNIT
+                if can_be_carried and section != section_of(given.name):
+                    self._take(given, _Rule(_Kind.HARMLESS, "systemd ignores it in its section"))
+                else:
+                    directives.append(given)
         families = [given for given in directives if given.name == _FAMILIES]
         for given in directives:
             rule = _rule_of(given.name, _UNIT_RULES)
@@ -187,7 +198,7 @@ class OldSurroundings:
                     self._take(given, rule, _without(denied, given))
                 elif given is families[-1]:
                     self._take(given, _Rule(_Kind.HARMLESS, "zkd's unit has its own sandbox"))
-            elif rule.kind in (_Kind.CARRIED, _Kind.PROTECTS) and re.search(r"%\w", given.text):
+            elif rule.kind in _FOR_ZKDS_UNIT and re.search(r"%\w", given.text):
                 self._take(given, _UNKNOWN, lines=lines)  # the specifier would change its meaning
             else:
                 self._take(given, rule, given, lines)
@@ -203,7 +214,7 @@ class OldSurroundings:
             self.settings.append(setting)
         elif name in self.given_up:
             self.settings.append(replace(setting, fate=Fate.CHANGED, note=f"removed by {SET}"))
-        elif directive and self.has_unit and rule.kind in (_Kind.CARRIED, _Kind.PROTECTS):
+        elif directive and self.has_unit and rule.kind in _FOR_ZKDS_UNIT:
             self.carried.append(directive)
             note = "in zkd's unit"
             note += f", as {directive.name}={directive.text}" * (directive is not given)

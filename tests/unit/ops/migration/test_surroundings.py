@@ -21,7 +21,7 @@ def judged(java="", unit="", *, given_up=(), has_unit=True, has_tls=True) -> Old
     found = OldSurroundings(given_up, has_unit, has_tls)
     pairs = (line.partition("=") for line in java.splitlines())
     found.take_java(GivenKey(name, text, "java") for name, _, text in pairs)
-    found.take_unit(unit_files.directives("zk@a.service", {"unit": unit}))
+    found.take_unit(unit_files.directives("zk@a.service", {"unit": f"\ufeff[Service]\n{unit}"}))
     return found
 
 
@@ -90,15 +90,35 @@ def test_options_of_tls_are_harmless_without_tls() -> None:
     assert judged(java, has_tls=False).findings == []
 
 
-def test_protections_limits_and_dependencies_go_into_zkds_unit() -> None:
+def test_protections_and_limits_go_into_zkds_unit() -> None:
     unit = (
-        "\ufeff[Unit]\r\nAfter=a.service\r\nAfter=\r\n[Service]\r\nIPAddressDeny=10.0.0.1\r\n"
+        "[Unit]\r\nAfter=a.service\r\nMemoryMax=1\r\n[Service]\r\nIPAddressDeny=10.0.0.1\r\n"
         "IPAddressDeny=\r\n IPAddressDeny = any\r\n#MemoryHigh=1\r\nIPAddressAllow=localhost\\\r\n"
-        "; a comment\r\n10.0.0.0/8\r\nMemoryMax=50%\r\nRequires=wall@%i.service"
+        "; a comment\r\n10.0.0.0/8\r\nMemoryMax=50%\r\nNetworkNamespacePath=/run/netns/%i"
     )
     assert carried(judged(unit=unit)) == [
-        "[Unit]", "After=a.service", "Requires=wall@a.service",
+        "[Unit]",
         "[Service]", "IPAddressDeny=any", "IPAddressAllow=localhost 10.0.0.0/8", "MemoryMax=50%",
+        "NetworkNamespacePath=/run/netns/a",
+    ]  # fmt: skip
+
+
+def test_dependencies_are_systemds_without_those_that_it_derives() -> None:
+    shown = {
+        "Id": "zk.service",
+        "Slice": "system.slice",
+        "TriggeredBy": "zk.timer",
+        "WantedBy": "multi-user.target kafka.service",
+        "Requires": r"sysinit.target system.slice wall.service opt-old\x2dzk.mount data.mount",
+        "After": r"basic.target systemd-journald.socket zk.timer opt-old\x2dzk.mount wall.service",
+        "Before": "shutdown.target multi-user.target kafka.service",
+        "Conflicts": "shutdown.target",
+    }
+    lists = {kind: text.split() for kind, text in shown.items()}
+    found = unit_files.dependencies(lists | {"RequiresMountsFor": ["/var/tmp", "/opt/old-zk/a b"]})
+    assert [f"{given.name}={given.text}" for given in found] == [
+        "After=wall.service", "Before=kafka.service", "Requires=data.mount",
+        "Requires=wall.service", "RequiresMountsFor='/opt/old-zk/a b'",
     ]  # fmt: skip
 
 
@@ -126,5 +146,5 @@ def test_without_a_unit_a_protection_is_an_obstacle_and_a_limit_is_a_warning() -
 
 
 def test_a_mount_refuses_a_link_in_any_part_of_its_path() -> None:
-    lines = unit_files.bind_mount(Path("/v/100%"), Path("/var/lib/z")).splitlines()
+    lines = unit_files.bind_mount(Path("/v/100%"), Path("/var/lib/z"), "w.service").splitlines()
     assert {"AssertPathIsSymbolicLink=!/v", "AssertPathIsSymbolicLink=!/v/100%%"} <= set(lines)
