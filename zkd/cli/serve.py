@@ -78,10 +78,11 @@ def serve(arguments: Sequence[str]) -> int:
     from zkd.server.supervisor.systemd import Systemd
 
     try:
-        return run(config, overrides)
+        run(config, overrides)
     except OperatorError as error:
         Systemd(os.environ).refused(error)
         raise
+    return 0
 
 
 def refusal_status(error: OperatorError) -> int:

@@ -92,11 +92,13 @@ def _fail(line: str, error: OperatorError | OSError) -> int:
 
 
 def _serve(file: Path, overrides: dict[str, str], ready: Callable[[], None] | None = None) -> int:
+    """Run the server. Like a JVM, it exits with 128 plus the signal that has stopped it. A unit
+    with Restart=on-failure depends on that status to start it again after `restart` or a kill."""
     from zkd.server.supervisor.process import run
 
     sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__  # a log must outlast a full disk
     try:
-        return run(str(file), overrides, ready, title_suffix=f"{_MAIN_CLASS} {file}")
+        return 128 + run(str(file), overrides, ready, title_suffix=f"{_MAIN_CLASS} {file}")
     except OperatorError as error:
         tell(explain(error))
         return 2 if isinstance(error, configuration.ConfigError) else 1
@@ -170,6 +172,29 @@ def _stop(file: Path) -> int:
     return 0
 
 
+def _restart(file: Path) -> int:
+    """If the server is the main process of a unit, and the caller is not in that unit, systemd gets
+    the first turn to start it. Otherwise the new server would run outside its unit."""
+    from zkd.ops.migration import services
+
+    pid, unit = 0, ""
+    with suppress(OperatorError, OSError):  # `_stop` reports what matters
+        pid = daemon.server_in(_pid_file(file)) or 0
+        name = services.service_of(pid) if pid else ""
+        is_other = name not in ("", services.service_of(os.getpid()))
+        if is_other and services.unit_properties(name)["MainPID"] == str(pid):
+            unit = name
+    if status := _stop(file):
+        return status
+    with suppress(OperatorError, OSError):
+        if unit:
+            services.wait_until(lambda: services.has_settled(unit, pid), daemon.START_WITHIN_S)
+            if daemon.server_in(_pid_file(file)):
+                print("Starting zookeeper ... STARTED")
+                return 0
+    return _start(file)
+
+
 def _status(file: Path) -> int:
     from zkd.ops.client import java_client
     from zkd.ops.client.java_client import JavaClient
@@ -207,7 +232,7 @@ _ACTIONS: dict[str, Callable[[Path], int]] = {
     "start-foreground": lambda file: _serve(file, _overrides(file, warns=True)),
     "stop": _stop,
     "version": _version,
-    "restart": lambda file: _stop(file) or _start(file),
+    "restart": _restart,
     "status": _status,
     "print-cmd": _print_command,
 }

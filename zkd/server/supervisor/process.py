@@ -126,7 +126,7 @@ class Supervisor:
     # -- starting ------------------------------------------------------------------------------
 
     def run(self) -> int:
-        """Start and monitor the children until a signal stops the server; return the exit code."""
+        """Start and monitor the children until a signal stops the server; return that signal."""
         self._ports = client_ports.resolve(self.config)
         for i, (plain, secure) in enumerate(client_ports.listen(self.config, self._ports)):
             self.workers.append(Worker(f"frontend {i + 1}", index=i, plain=plain, secure=secure))
@@ -290,13 +290,14 @@ class Supervisor:
     # -- watching ------------------------------------------------------------------------------
 
     def _watch(self) -> int:
-        """Run the main loop until the server has stopped. Return the exit status."""
+        """Run the main loop until a signal has stopped the server, and return its number."""
         while True:
             self._poll(self._timeout_s())
             while self._signals:
                 number = self._signals.pop(0)
                 if number in (signal.SIGTERM, signal.SIGINT):
-                    return self._stop_all()
+                    self._stop_all()
+                    return number
                 if number == signal.SIGHUP:
                     self._reloader.wanted = True
                 elif number == signal.SIGQUIT:
@@ -608,15 +609,14 @@ class Supervisor:
 
     # -- stopping ------------------------------------------------------------------------------
 
-    def _stop_all(self) -> int:
-        """Stop front-ends, peer, storage and admin, in that order. Return the exit status."""
+    def _stop_all(self) -> None:
+        """Stop front-ends, peer, storage and admin, in that order."""
         began = time.monotonic()
         self.systemd.notify("STOPPING=1")
         self.log.info("server.stopping")
         self._stop(STOP_ORDER)
         self._give_to_owner()
         self.log.info("server.stopped", seconds=round(time.monotonic() - began, 3))
-        return 0
 
     def _give_to_owner(self) -> None:
         """If running as root, give root's files in each data directory to the directory's owner."""
@@ -673,7 +673,7 @@ def run(
     *,
     title_suffix: str = "",
 ) -> int:
-    """Run a server until SIGTERM or SIGINT, and return the exit status. Raises OperatorError."""
+    """Run a server until SIGTERM or SIGINT, and return that signal. Raises OperatorError."""
     _catch((signal.SIGHUP, signal.SIGQUIT))
     descriptors.raise_limit()
     config = configuration.load(config_path, overrides)
