@@ -1,5 +1,5 @@
 """Changes to the C library or to Python that a server loads at its start: a guard against blocking
-calls, wall clocks that a test can set, and a Python without its optional names."""
+calls, wall clocks that a test can set, a disk quota, and a Python without its optional names."""
 
 from __future__ import annotations
 
@@ -46,6 +46,14 @@ def first_blocking_call(stderr: str) -> str:
     """Return the report of the first blocking call, or "" if there was none."""
     found = _REPORT.search(stderr)
     return re.sub(r"(?m)^Thread 0x.*\n(  .*\n)*\n?|.*<frozen .*\n", "", found[0]) if found else ""
+
+
+def quota_prefix(folder: Path) -> tuple[str, ...]:
+    """Build quota.c in `folder`, and return the prefix of a command for which the size of each
+    volume is a quota that `df` does not show. Many kernels have real quotas only for btrfs."""
+    library, source = folder / "quota.so", Path(__file__).with_name("quota.c")
+    subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return "env", f"LD_PRELOAD={library}"
 
 
 DAY_S = 86_400

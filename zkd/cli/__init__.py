@@ -12,7 +12,6 @@ in `interruption.py`. `python -m tests.project.generate` then updates docs/comma
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import sys
@@ -37,17 +36,13 @@ _SCRIPTS = {"zkServer.sh": "zkd.cli.zkserver_script", "zkCli.sh": "zkd.cli.zkcli
 _PROBES = (["container", "health"], ["container", "health", "--liveness"])
 _MAY_HIDE = re.compile(r"^-a$|^--(set|put|get|list|delete|ask|run|.*auth)\b|://")
 """Arguments that can come with a secret. Other commands start without loading the table of keys."""
-_NO_PERMISSION = (
-    "this user has no permission to read or write this path",
-    "run the command as the server's user or as root",
-)
-_DISK_FULL = ("the disk is full", "free some space")
 _OS_ERRORS = {
-    errno.EACCES: _NO_PERMISSION,
-    errno.EPERM: _NO_PERMISSION,
-    errno.ENOSPC: _DISK_FULL,
-    errno.EDQUOT: _DISK_FULL,
-    errno.EROFS: (
+    "permission_denied": (
+        "this user has no permission to read or write this path",
+        "run the command as the server's user or as root",
+    ),
+    "disk_full": ("the disk is full", "free some space"),
+    "read_only_file_system": (
         "the file system is read-only",
         "make it writable, or specify another path; TMPDIR sets the place of temporary files",
     ),
@@ -77,7 +72,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         _report(_for_operator(lost.error, "standard output"), arguments)
         return 2
     except OSError as error:
-        if is_server and error.errno not in _OS_ERRORS:
+        if is_server and system_code(error) not in _OS_ERRORS:
             raise
         _report(_for_operator(error, str(error.filename or "")), arguments)
         return 2
@@ -131,7 +126,7 @@ def _as_meant(argument: str) -> str:
 
 
 def _for_operator(error: OSError, where: str) -> OperatorError:
-    what, mend = _OS_ERRORS.get(error.errno or 0, (error.strerror or str(error), ""))
+    what, mend = _OS_ERRORS.get(system_code(error), (error.strerror or str(error), ""))
     return OperatorError(what, where, mend, code=system_code(error))
 
 

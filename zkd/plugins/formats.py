@@ -20,6 +20,7 @@ from zkd.plugins.api import (
     SnapshotSource,
 )
 from zkd.plugins.trees import TreeSource, tree_settings
+from zkd.storage import database
 from zkd.storage.apache.snappy import SnappyWriter
 from zkd.storage.apache.snapshot_file import (
     FormatError,
@@ -91,7 +92,7 @@ class ZkdFormat(SnapshotFormat):
             raise ValueError(f"{path}: cannot be read: {error}") from error
 
     def _fill(self, source: SnapshotSource, path: Path) -> None:
-        with closing(apsw.Connection(str(path))) as db:
+        with database.writing(apsw.Connection(str(path))) as db:
             # Nobody sees the file before it is complete: no journal, no sync but one at the end.
             db.pragma("page_size", PAGE_BYTES)
             db.pragma("journal_mode", "off")

@@ -61,6 +61,8 @@ INDEX_HEADER_BYTES = 96
 _INDEX_FRAMES = Struct("=14xHI")
 """The fields `szPage` and `mxFrame` of the WAL index header, in the machine's byte order."""
 REWRITE_BYTES = 1 << 20
+DISK_ERRORS = (apsw.CantOpenError, apsw.FullError, apsw.IOError)
+"""SQLite's errors about the disk or the permissions, and not about the content of a file."""
 
 
 def open_writer(
@@ -85,10 +87,11 @@ def open_writer(
     db.set_busy_timeout(BUSY_TIMEOUT_MS)
     _keep_plans(db)
     db.pragma("page_size", page_size)
-    if not db.pragma("page_count"):  # in an existing file, the pragma would be a write
-        db.pragma("auto_vacuum", INCREMENTAL)
-    if db.pragma("journal_mode", "wal") != "wal":
-        raise apsw.CantOpenError(f"{path}: the file system does not support SQLite's WAL mode")
+    with noting_cause(db):
+        if not db.pragma("page_count"):  # in an existing file, the pragma would be a write
+            db.pragma("auto_vacuum", INCREMENTAL)
+        if db.pragma("journal_mode", "wal") != "wal":
+            raise apsw.CantOpenError(f"{path}: the file system does not support SQLite's WAL mode")
     db.pragma("synchronous", synchronous)
     db.pragma("wal_autocheckpoint", 0)
     db.pragma("journal_size_limit", WAL_KEPT_BYTES)
@@ -277,6 +280,9 @@ def checkpoint(db: apsw.Connection) -> tuple[int, int]:
         return db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
     except apsw.BusyError:
         return (1, 0)
+    except apsw.IOError as error:
+        note_cause(error, db)
+        raise
 
 
 def checkpoint_after_readers(
@@ -286,7 +292,8 @@ def checkpoint_after_readers(
     transaction will restart the WAL."""
     db.set_busy_timeout(wait_ms)
     try:
-        db.wal_checkpoint(mode=mode)
+        with noting_cause(db):
+            db.wal_checkpoint(mode=mode)
     except apsw.BusyError:
         return False
     finally:
@@ -313,7 +320,7 @@ def empty_wal(db: apsw.Connection) -> None:
     """Move the whole WAL into the main file before a close; SQLite does that only for the last
     connection of all processes. The WAL stays if a reader is active or the disk is full."""
     db.set_busy_timeout(CLOSING_WAIT_MS)
-    with contextlib.suppress(apsw.BusyError, apsw.FullError):
+    with contextlib.suppress(apsw.BusyError), unless_full(db):
         db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
 
@@ -324,16 +331,55 @@ def error_code(error: BaseException) -> str:
     return "disk_full" if is_full(error) else "system_error"
 
 
-def is_full(error: BaseException) -> bool:
-    """Whether an error means a full disk. Such a write was rolled back and may be retried."""
+def is_full(error: BaseException, db: apsw.Connection | None = None) -> bool:
+    """Whether a write has failed for lack of space, quota or inodes. It was rolled back, and may be
+    retried; a failed sync may not (`never_repeated`).
+
+    SQLite reports an exhausted quota like any failed write, and only the connection knows the
+    cause. So pass the connection as `db`, unless the error has passed through `noting_cause`.
+    """
     if isinstance(error, OSError):
-        return error.errno in (errno.ENOSPC, errno.EDQUOT)
-    if isinstance(error, apsw.FullError):
-        return True
-    return (
-        isinstance(error, apsw.IOError)
-        and getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMSIZE
-    )
+        return system_code(error) == "disk_full"
+    result = getattr(error, "extendedresult", 0)
+    if result == apsw.SQLITE_IOERR_WRITE:
+        if db is not None:
+            note_cause(error, db)
+        return error.__cause__ is not None and is_full(error.__cause__)
+    return isinstance(error, apsw.FullError) or result == apsw.SQLITE_IOERR_SHMSIZE
+
+
+def note_cause(error: BaseException, db: apsw.Connection) -> None:
+    """Make the system's error the cause of a failed write of an open connection."""
+    is_write = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_WRITE
+    if is_write and error.__cause__ is None and (number := db.system_errno):
+        error.__cause__ = OSError(number, os.strerror(number))
+
+
+@contextlib.contextmanager
+def noting_cause(db: apsw.Connection) -> Iterator[None]:
+    """Let `is_full` judge the block's failed writes in any thread, and after `db` is closed."""
+    try:
+        yield
+    except apsw.IOError as error:
+        note_cause(error, db)
+        raise
+
+
+@contextlib.contextmanager
+def writing(db: apsw.Connection) -> Iterator[apsw.Connection]:
+    """Close a connection that writes after the block; see `noting_cause`."""
+    with contextlib.closing(db), noting_cause(db):
+        yield db
+
+
+@contextlib.contextmanager
+def unless_full(db: apsw.Connection) -> Iterator[None]:
+    """Leave the block without an error if a write of this connection fails for lack of space."""
+    try:
+        yield
+    except (apsw.Error, OSError) as error:
+        if not is_full(error, db):
+            raise
 
 
 def revalidate_wal(path: Path) -> None:

@@ -163,8 +163,9 @@ class Engine:
             if not is_full or not self.reserve.path.exists():
                 raise
             self.reserve.release()
+            self.space.is_refused = True
             self._open(progress)
-        self.full = not self.reserve.make()
+        self.full = self.space.is_refused = not self.reserve.make()
 
     def _open(self, progress: Progress | None) -> None:
         settings = self.settings
@@ -198,7 +199,8 @@ class Engine:
         pending_upto = self.durable if is_replayed_later else 0
         self._queue = FoldQueue(self.log, self.tree, self.effects_of, pending_upto)
         try:
-            self._recover(opened, progress)
+            with database.noting_cause(self.tree.db):
+                self._recover(opened, progress)
         except BaseException:
             self._close_files()
             raise
@@ -462,8 +464,7 @@ class Engine:
                 raise TreeDamaged(
                     "this is not the expected tree", str(new.path), code="files_mismatch"
                 )
-            self._guarded(lambda: new.set_fuzzy(fuzzy_upto))
-            self._guarded(lambda: self._configure(new))
+            self._guarded(lambda: self._prepare(new, fuzzy_upto))
             self._guarded(lambda: self.log.replace(number, zxid, epochs, chain(staged, [rows])))
         except BaseException:
             new.close()
@@ -486,6 +487,11 @@ class Engine:
         self._claim()
         self.mark.sync()
 
+    def _prepare(self, new: TreeWriter, fuzzy_upto: int) -> None:
+        with database.noting_cause(new.db):
+            new.set_fuzzy(fuzzy_upto)
+            self._configure(new)
+
     # -- errors --------------------------------------------------------------------------------
 
     def _require_alive(self) -> None:
@@ -506,15 +512,16 @@ class Engine:
         self.accepting = False
         if isinstance(error, FileNotFoundError | apsw.CantOpenError) and self.lost():
             return FilesLost(str(error))
-        if database.is_full(error) and not self.log.db.in_transaction:
+        if database.is_full(error, self.log.db) and not self.log.db.in_transaction:
             self._became_full()
-            return LogFull(f"{self.log_dir}: the disk is full ({error})")
+            return LogFull(f"{self.log_dir}: the disk is full ({error.__cause__ or error})")
         self.dead = f"{self.log.path}: {type(error).__name__}: {error}"
         return LogFailed(self.dead)
 
     def _became_full(self) -> None:
         self.accepting = False
-        self.full = True
+        self.full = self.space.is_refused = True
+        self._measure_at = 0.0
         self.reserve.release()
         self.keeper.became_full()
         self.request_flush(0.0)  # only flushed transactions can be purged
@@ -643,8 +650,10 @@ class Engine:
     def _flush_all(self) -> None:
         try:
             self._flush_committed(lambda: None)
-        except apsw.FullError:
-            return  # the log has every transaction
+        except apsw.Error as error:
+            if database.is_full(error):
+                return  # the log has every transaction
+            raise
         self._claim()
         if not self.lost():  # as in SQLite's close
             self.keeper.finish()

@@ -15,7 +15,7 @@ import weakref
 from pathlib import Path
 
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, system_code
 from zkd.base.system.file_systems import NOT_SUPPORTED, Feature, unsuitable
 
 LOG_NAME = "transactions.db"
@@ -32,6 +32,8 @@ WAL_SUFFIXES = ("-wal", "-shm")
 """The suffixes of the files that SQLite keeps beside an open database."""
 LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
+LIMIT_NAME = "disk.limit"
+"""A file in dataDir or dataLogDir with the bytes to which a quota limits the server there."""
 SNAPSHOTS_NAME = "snapshots"
 HISTORY_NAME = "history"
 """The directory in dataDir with the archive of past transactions."""
@@ -54,7 +56,7 @@ SMALL_FILES: tuple[str, ...] = ("myid", "session.key", KEY_NAME, MEMBERS_NAME, I
 """The names of the small files in dataDir that the next start needs."""
 LIVE_FILES = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
-    *("process-starts.json", PROGRESS_NAME, KEY_UNUSED_NAME, "observers/*"),
+    *("process-starts.json", LIMIT_NAME, PROGRESS_NAME, KEY_UNUSED_NAME, "observers/*"),
     *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*", LINK_NAME),
 )
 """Glob patterns of the files that a running server uses, or needs at its next start."""
@@ -213,9 +215,15 @@ class DiskReserve:
             return False
         if self.held:
             return True
-        fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            os.posix_fallocate(fd, 0, self.size)
+            fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        except OSError as error:
+            if system_code(error) == "disk_full":  # there is no inode
+                return False
+            raise
+        try:
+            os.posix_fallocate(fd, 0, self.size + beside)  # `_free` does not know of quotas
+            os.ftruncate(fd, self.size)
         except OSError:
             self.release()
             return False

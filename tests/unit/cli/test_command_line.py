@@ -91,7 +91,7 @@ def test_another_users_files_are_no_traceback(
     assert cli.main(["check"]) == 2
     told = capsys.readouterr().err
     assert "where: /var/lib/zkd/transactions.mark\n" in told
-    assert cli._NO_PERMISSION[1] in told
+    assert cli._OS_ERRORS["permission_denied"][1] in told
 
 
 def test_unknown_parts_of_an_error_are_left_out() -> None:

@@ -9,8 +9,10 @@ import os
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
+import apsw
 import pytest
 from faulty_vfs import Faults, faulty
 from storage_model import SMALL, Model, dump, expected, open_engine, work_until
@@ -266,3 +268,17 @@ def test_a_checkpoint_between_appends_is_synced_without_force_sync(tmp_path, fau
     assert faults.seen[-1] == ("sync", "transactions.db")
     assert engine.log.db.pragma("synchronous") == 0
     engine.close()
+
+
+@pytest.mark.parametrize(
+    ("result", "number", "is_full"),
+    [
+        (apsw.SQLITE_IOERR_WRITE, errno.EDQUOT, True),
+        (apsw.SQLITE_IOERR_WRITE, errno.EIO, False),
+        (apsw.SQLITE_IOERR_FSYNC, errno.EDQUOT, False),
+    ],
+)
+def test_an_exhausted_quota_is_a_full_disk_unless_a_sync_has_failed(result, number, is_full):
+    error = apsw.exception_for(result)
+    assert database.is_full(error, SimpleNamespace(system_errno=number)) is is_full
+    assert database.is_full(error) is is_full

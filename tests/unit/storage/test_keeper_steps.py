@@ -15,7 +15,7 @@ import apsw
 import pytest
 from log_support import armed
 
-from zkd.storage import txnlog
+from zkd.storage import database, txnlog
 from zkd.storage.settings import StorageSettings
 from zkd.storage.txnlog import keeper as keeping
 
@@ -157,6 +157,9 @@ class Log:
         self.synced, self.patience = pages, patience
 
     # -- the module `database`
+
+    is_full = staticmethod(database.is_full)
+    unless_full = staticmethod(database.unless_full)
 
     def wal_path(self, path):
         assert path == self.path

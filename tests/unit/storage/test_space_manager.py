@@ -51,6 +51,7 @@ class Writer:
         self.pages = SimpleNamespace(used=0, free=0, returned=0)
         self.values = SimpleNamespace(file_bytes=lambda: 0, closing_bytes=lambda: 0)
         self.pages_zxid, self.synced, self.pinned_bytes, self.given_up = 7, 5, 0, 0
+        self.db = None
         self.busy = self.is_cutting = self.is_shrinking = self.has_work = self.is_behind = False
         self.is_crowded = self.has_excess = self.needs_flush = False
 

@@ -20,8 +20,6 @@ from itertools import chain, takewhile
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import apsw
-
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Op
@@ -117,7 +115,7 @@ def export_folders(
             exported = _write(source, staged, data_dir / FOLDER, progress)
             failpoints.hit("export.written")
             _publish(folders, my_id if old_id is None else None)
-    except (OSError, apsw.FullError, apsw.IOError, apsw.CantOpenError) as error:
+    except (OSError, *database.DISK_ERRORS) as error:
         raise OperatorError(
             f"the export could not be written: {getattr(error, 'strerror', None) or error}",
             str(getattr(error, "filename", None) or data_dir),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,6 +12,7 @@ from zkd.base.errors import OperatorError, system_code
 from zkd.base.omitted import placeholder
 from zkd.base.system.files import replace_bytes
 from zkd.config.omission import Omission
+from zkd.storage import database
 from zkd.storage.treefile import schema, sums
 
 SETTING_NAME: Final = "history.omit"
@@ -62,7 +62,7 @@ def copy_without_values(source: apsw.Connection, copy: Path, omission: Omission)
             else:
                 yield row
 
-    with closing(apsw.Connection(str(copy))) as db:
+    with database.writing(apsw.Connection(str(copy))) as db:
         db.pragma("page_size", source.pragma("page_size"))
         db.pragma("journal_mode", "off")
         db.pragma("synchronous", "off")
@@ -86,7 +86,7 @@ def copy_without_values(source: apsw.Connection, copy: Path, omission: Omission)
 
 def insert_placeholders(tree: Path) -> bool:
     """Make a temporary copy of a history's tree readable. Return whether it lacks values."""
-    with closing(apsw.Connection(str(tree))) as db:
+    with database.writing(apsw.Connection(str(tree))) as db:
         if not db.table_exists(None, schema.OMITTED):
             return False
         db.pragma("synchronous", "off")

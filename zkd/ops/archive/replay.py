@@ -159,7 +159,7 @@ def _damage_behind(error: BaseException, tree: Path) -> str | None:
 def _owners(tree: Path, below: str) -> set[int]:
     """Return the sessions that own znodes of a subtree."""
     sql = "SELECT owner, path FROM ephemeral UNION ALL SELECT owner, path FROM special"
-    with closing(apsw.Connection(str(tree))) as db:
+    with database.writing(apsw.Connection(str(tree))) as db:
         rows: Any = db.execute(sql)
         return {owner for owner, path in rows if is_below(path, below)}
 
@@ -198,7 +198,7 @@ def _write_base(timeline: Timeline, zxid: int, path: Path, top: str | None) -> t
             path.unlink(missing_ok=True)
     if span is None or span.first != 0:
         raise refusal
-    with closing(apsw.Connection(str(path))) as db, db:
+    with database.writing(apsw.Connection(str(path))) as db, db:
         schema.create_tree(db, os.urandom(16), 0)
         schema.fill_fresh(db)
     return 0, True

@@ -17,6 +17,7 @@ from zkd.ops.archive.retention import HistoryLimits, superfluous
 from zkd.storage.aging import ClockWatch
 from zkd.storage.files import (
     HISTORY_NAME,
+    RESERVE_NAME,
     SNAPSHOTS_NAME,
     TREES,
     find_log,
@@ -24,6 +25,7 @@ from zkd.storage.files import (
     value_files,
 )
 from zkd.storage.snapshots.retention import by_hand_mark
+from zkd.storage.space.limits import measure_limit, read_limit
 from zkd.storage.space.rule import UNLIMITED
 from zkd.storage.space.survey import Archive, ArchiveSizes, VolumeSurvey, file_bytes
 
@@ -157,9 +159,16 @@ def archives_of(config: Config, report: Report | None = None) -> dict[str, Archi
     return {HISTORY_NAME: _History(config, report), SNAPSHOTS_NAME: _Snapshots(config, report)}
 
 
-def survey_of(config: Config, report: Report | None = None) -> VolumeSurvey:
-    """Measure the volumes of a running or stopped server, from any process. Raises OSError."""
+def survey_of(
+    config: Config, report: Report | None = None, *, is_refused: bool = False
+) -> VolumeSurvey:
+    """Measure the volumes of a running or stopped server, from any process. `is_refused` means that
+    a write has just failed for lack of space. Raises OSError."""
     trees = (path for path in config.data_dir.glob(TREES) if _TREE.fullmatch(path.name))
     tree = max(trees, key=file_bytes, default=tree_path(config.data_dir, 1))
     values = sum(map(file_bytes, value_files(config.data_log_dir)))
-    return VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config, report))
+    survey = VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config, report))
+    survey.log.other += file_bytes(config.data_log_dir / RESERVE_NAME)
+    for folder, usage in survey.by_folder.items():
+        usage.overrule(measure_limit(folder, usage) if is_refused else read_limit(folder))
+    return survey

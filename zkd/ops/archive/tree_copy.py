@@ -47,7 +47,7 @@ def copy_tree(
             if copy_pages(tree, copy, release_and_stamp, progress):
                 return meta, time_ms
     _copy_rows(source, copy, omission)
-    with closing(apsw.Connection(str(copy))) as db:
+    with database.writing(apsw.Connection(str(copy))) as db:
         db.pragma("synchronous", "off")
         stamp(db)
     with closing(TreeReader(copy, cache_bytes=CACHE_BYTES, may_lack_values=True)) as tree:

@@ -114,7 +114,7 @@ def opened(
     end the work. Raises OperatorError."""
     with (
         tempfile.TemporaryDirectory(prefix="zkd-") as folder,
-        closing(apsw.Connection(str(Path(folder) / "undo"))) as db,
+        database.writing(apsw.Connection(str(Path(folder) / "undo"))) as db,
     ):
         try:
             db.pragma("journal_mode", "off")

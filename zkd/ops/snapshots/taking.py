@@ -198,7 +198,7 @@ def _write(
         raise OperatorError(
             "this file already exists", str(path), "specify another name", code="file_exists"
         ) from error
-    except (OSError, apsw.CantOpenError, apsw.FullError) as error:
+    except (OSError, *database.DISK_ERRORS) as error:
         raise OperatorError(
             f"the snapshot cannot be written: {getattr(error, 'strerror', None) or error}",
             str(path),

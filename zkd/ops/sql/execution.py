@@ -37,7 +37,7 @@ from zkd.ops.sql.query import (
 )
 from zkd.ops.sql.tables import Rows, View
 from zkd.ops.sql.znodes import TreeIndex
-from zkd.storage.database import leaving_no_trace
+from zkd.storage.database import is_full, leaving_no_trace
 from zkd.tree.settings import TreeSettings
 
 LONGEST_MS: Final = 365 * 86_400_000
@@ -107,12 +107,12 @@ def _rows(
         raise OperatorError(
             f"the query failed: {error}", WHERE, SEE_VIEWS, code="invalid_query"
         ) from error
-    except apsw.FullError as error:
-        mend = "free some space, or set TMPDIR to another directory"
-        raise OperatorError(
-            "the disk for the query's temporary files is full", "", mend, code="disk_full"
-        ) from error
     except apsw.Error as error:
+        if is_full(error):
+            mend = "free some space, or set TMPDIR to another directory"
+            raise OperatorError(
+                "the disk for the query's temporary files is full", "", mend, code="disk_full"
+            ) from error
         where = str(target.stored or target.files.data_dir)
         mend = "run the command as the server's user or as root; see `zkd check`"
         raise OperatorError(f"the server's data cannot be read: {error}", where, mend) from error

@@ -18,6 +18,7 @@ import apsw.ext
 from zkd.base.errors import INTERRUPTED, OperatorError
 from zkd.ops.sql.conditions import compare_times
 from zkd.ops.sql.tables import BLOB, HEX, INTEGER, TIME, TIMES, Column, Rows, Table, View
+from zkd.storage.database import noting_cause
 from zkd.storage.treefile.schema import unsigned
 
 Row = Sequence["apsw.SQLiteValue"]
@@ -112,12 +113,13 @@ class Query:
         Raises apsw errors, and what the sources raise."""
         self._sources.update(sources)
         row: Any
-        for row in self._db.execute(self._text):
-            values = list(row)
-            for at in self._hexadecimal:
-                if isinstance(values[at], int):
-                    values[at] = hex(unsigned(values[at]))
-            yield values
+        with noting_cause(self._db):
+            for row in self._db.execute(self._text):
+                values = list(row)
+                for at in self._hexadecimal:
+                    if isinstance(values[at], int):
+                        values[at] = hex(unsigned(values[at]))
+                yield values
 
     def close(self) -> None:
         """End the statement, also in the middle."""

@@ -134,7 +134,7 @@ def open_with_room(config: Config, open_engine: Callable[[], Engine]) -> Engine:
 
 def _give_up(config: Config, *, precious: bool) -> Counter[str]:
     with suppress(OSError):  # the engine reports an unusable directory
-        survey = survey_of(config)
+        survey = survey_of(config, is_refused=precious)
         if survey.tree.tree and min(survey.tree.free, survey.log.free) < STEP_MIN:
             return survey.give_up_at_once(STEP_MIN if precious else START_BYTES, precious=precious)
     return Counter()

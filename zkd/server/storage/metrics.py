@@ -82,6 +82,8 @@ class StorageMetrics(Metrics):
         self.gauge("zkd_rescued_trees", lambda: saving.count_rescued(self._data))
         self.gauge_set("zkd_exposed_files", exposed.counts)
         self.gauge_set("zkd_disk_free_bytes", self._disk_free)
+        self.gauge_set("zkd_disk_limit_bytes", self._disk_limits)
+        self.gauge_set("zkd_disk_free_inodes", self._free_inodes)
         self.gauge_set("zkd_disk_full_seconds", self._disk_full)
         if not engine.created:
             self.summary("startup_txns_loaded").add(engine.replayed)
@@ -195,7 +197,17 @@ class StorageMetrics(Metrics):
         return {path: counter} if path else {}
 
     def _disk_free(self) -> dict[str, int]:
-        return {str(folder): free_bytes(folder) for folder in self._folders}
+        free = {folder: free_bytes(folder) for folder in self._folders}
+        free |= {folder: usage.free for folder, usage in self._engine.space.limited.items()}
+        return {str(folder): size for folder, size in free.items()}
+
+    def _disk_limits(self) -> dict[str, int]:
+        return {str(folder): usage.limit for folder, usage in self._engine.space.limited.items()}
+
+    def _free_inodes(self) -> dict[str, int]:
+        """Some file systems, such as btrfs, have no fixed number of inodes, and report 0 in all."""
+        disks = {str(folder): os.statvfs(folder) for folder in self._folders}
+        return {folder: disk.f_favail for folder, disk in disks.items() if disk.f_files}
 
     def _disk_full(self) -> dict[str, float]:
         """Return the seconds until each shrinking disk is full, at the rate of the last hour.

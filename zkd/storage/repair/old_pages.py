@@ -8,7 +8,6 @@ content in one transaction. Readers keep their connections, and find the older r
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
 from typing import Any, Final
 
 import apsw
@@ -55,7 +54,7 @@ def keep_only_rows_above(log: LogWriter, zxid: int) -> None:
     draft = log.path.with_name(f"rewritten{SAVED}")
     draft.unlink(missing_ok=True)
     try:
-        with closing(apsw.Connection(str(draft))) as copy:
+        with database.writing(apsw.Connection(str(draft))) as copy:
             copy.pragma("page_size", log.page_bytes)
             copy.pragma("auto_vacuum", database.INCREMENTAL)
             copy.pragma("journal_mode", "memory")

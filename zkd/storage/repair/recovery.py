@@ -472,7 +472,7 @@ def replay(
         if done < total:
             tree.flush()
     if total >= REPLAY_ROWS:
-        with suppress(apsw.FullError):  # the running server tries again
+        with database.unless_full(tree.db):  # the running server tries again
             tree.flush()
     failpoints.hit("recovery.replayed")
     if opened.ends_sessions:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -179,7 +179,7 @@ def _not_saved(path: Path, error: Exception) -> OperatorError:
 
 
 def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:
-    with closing(apsw.Connection(str(target))) as copy:
+    with database.writing(apsw.Connection(str(target))) as copy:
         copy.pragma("journal_mode", "OFF")
         copy.pragma("synchronous", "OFF")
         with copy.backup("main", db, "main") as backup:
@@ -208,7 +208,7 @@ def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[],
         remove_empty(folder)
         what = f"this server's data is not replaced with the leader's data because {error.what}"
         raise OperatorError(what, error.where, error.mend, code=error.code) from error
-    with closing(apsw.Connection(str(path))) as copy:
+    with database.writing(apsw.Connection(str(path))) as copy:
         copy.pragma("journal_mode", "DELETE")
         put_meta(copy, {identity.META_KEY: identity.read(data_dir).text()})
     sync_folder(data_dir)

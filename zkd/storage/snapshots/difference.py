@@ -15,7 +15,6 @@ writes (*parts*, zkd/tree/rewrite.py) create parents first, and delete children 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from itertools import chain, repeat
 from pathlib import Path
 from struct import Struct
@@ -26,6 +25,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_int
 from zkd.base.omitted import is_omitted
+from zkd.storage import database
 from zkd.storage.treefile.named import NamedRow, node_at, row_of, subtree_rows
 from zkd.storage.treefile.reader import RowSource
 from zkd.storage.treefile.schema import join, split
@@ -135,7 +135,7 @@ class Difference:
 
     def parts(self) -> Iterator[bytes]:
         """Yield the encoded writes in the order in which they must be applied."""
-        with closing(apsw.Connection(str(self._scratch))) as gone:
+        with database.writing(apsw.Connection(str(self._scratch))) as gone:
             gone.pragma("journal_mode", "off")
             gone.pragma("synchronous", "off")
             gone.execute("CREATE TABLE gone (path TEXT)")

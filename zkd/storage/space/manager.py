@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import apsw
-
+from zkd.storage.database import unless_full
 from zkd.storage.files import DiskReserve
 from zkd.storage.space.giving_up import VolumeMemory, decide
-from zkd.storage.space.rule import MIB, divide
+from zkd.storage.space.limits import HiddenLimit
+from zkd.storage.space.rule import MIB, VolumeUsage, divide
 from zkd.storage.space.survey import Archive, VolumeSurvey
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
@@ -47,6 +46,11 @@ class SpaceManager:
         """Whether `zkd purge` is waiting for all free pages to be returned."""
         self.is_waiting = False
         """Whether a full disk keeps the log from taking writes."""
+        self.is_refused = False
+        """Whether a write has failed for lack of space since the last measurement."""
+        self.limited: dict[Path, VolumeUsage] = {}
+        """By directory, the volumes that have less free space than they show."""
+        self._limits: dict[Path, HiddenLimit] = {}
         self.appended = 0
         """The bytes that the log has taken so far."""
         self.usable: dict[Path, int] = {}
@@ -79,6 +83,7 @@ class SpaceManager:
             self.measure_at = now + HURRIED_S
             return
         self._tree_bytes, self._wal_bytes = survey.tree.tree, survey.tree_wal
+        self._overrule(survey, is_idle=not (tree.busy or keeper.busy))
         zxid = tree.pages_zxid
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
@@ -112,6 +117,19 @@ class SpaceManager:
         self.measure_bytes = min(MEASURE_BYTES, of_tree.step // 4, of_log.step // 4)
         if self.is_behind:
             self.measure_at = now + HURRIED_S
+
+    def _overrule(self, survey: VolumeSurvey, *, is_idle: bool) -> None:
+        """Correct the survey by the limits that refused writes have revealed."""
+        is_refused, self.is_refused = self.is_refused, False
+        is_short = self.is_waiting or self.is_short
+        self.limited = {}
+        for folder, usage in survey.by_folder.items():
+            hidden = self._limits.get(folder) or HiddenLimit(folder)
+            self._limits[folder] = hidden
+            limit = hidden.update(usage, is_refused=is_refused, is_short=is_short, is_idle=is_idle)
+            usage.overrule(limit)
+            if limit is not None:
+                self.limited[folder] = usage
 
     def _give_up(self, survey: VolumeSurvey, keeper: LogKeeper, now: float) -> int:
         """Delete the archives that the server's writes need. Returns the bytes of those on the
@@ -152,9 +170,9 @@ class SpaceManager:
         order does the tree file shrink, which can take long."""
         for _ in range(3):  # on a full disk, each file makes room for the work on the other
             self.measure(keeper, tree)
-            with suppress(apsw.FullError):
+            with unless_full(tree.db):
                 tree.settle(shrinks=self.is_ordered)
-            with suppress(apsw.FullError):
+            with unless_full(keeper.log.db):
                 while keeper.shrink(tree.synced, hurried=True):
                     self.measure(keeper, tree)
         self.measure(keeper, tree)

@@ -49,6 +49,17 @@ class VolumeUsage:
     other: int = 0
     """The server's files that the rule does not divide: unfinished copies, the newest and the
     manual snapshots, and the file `reserve`."""
+    limit: int = UNLIMITED
+    """The bytes to which a quota limits the server's files (limits.py)."""
+
+    def overrule(self, limit: int | None) -> None:
+        """Apply a limit. The free space beyond it then counts as taken by other programs."""
+        if limit is not None:
+            self.limit, self.free = limit, min(self.free, max(0, limit - self.own))
+
+    @property
+    def own(self) -> int:
+        return self.tree + self.log + self.wals + self.archives + self.other
 
     @property
     def archives(self) -> int:
@@ -62,8 +73,7 @@ class VolumeUsage:
     @property
     def foreign(self) -> int:
         """The space that other programs and the file system itself take."""
-        own = self.tree + self.log + self.wals + self.archives + self.other
-        return self.total - self.free - own
+        return self.total - self.free - self.own
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +100,7 @@ def divide(usage: VolumeUsage, *, keeps_log: bool = False, is_needed: bool = Fal
     reserve = 0
     if usage.tree or usage.log:
         wanted = max(RESERVE_MIN, (beside_tree + usage.tree) // RESERVE_SHARE)
-        reserve = min(wanted, RESERVE_MAX, usage.total // RESERVE_SHARE)
+        reserve = min(wanted, RESERVE_MAX, min(usage.total, usage.limit) // RESERVE_SHARE)
     available = beside_tree - usage.promised
     room = available - reserve
     least = max(STEP_MIN, min(reserve, usage.working) // STEPS)

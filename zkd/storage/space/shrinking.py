@@ -80,9 +80,12 @@ class FreePages:
                 self.is_incremental = True
             elif self.used > min(copy_max, self.free - SHORT_LIST_BYTES) or not self._compact():
                 self._move(min(self.due, self.free, step // 4), time.monotonic() + seconds)
-        except (apsw.FullError, apsw.CorruptError) as error:
-            pause_s = 1.0 if isinstance(error, apsw.FullError) else UNUSED_S
-            self._retry_at = time.monotonic() + pause_s
+        except apsw.CorruptError:
+            self._retry_at = time.monotonic() + UNUSED_S
+        except apsw.Error as error:
+            if not database.is_full(error, self._db):
+                raise
+            self._retry_at = time.monotonic() + 1.0
         finally:
             if self._db.in_transaction:
                 self._db.execute("ROLLBACK")

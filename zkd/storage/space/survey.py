@@ -58,6 +58,10 @@ class VolumeSurvey:
         self.drafts = self._sizes[HISTORY_NAME].drafts
         """The copy of the tree that the history is making, and would give up."""
         self.tree, self.log = self._volume(tree.parent), self._volume(log.parent)
+        self.by_folder = {tree.parent: self.tree}
+        """The volumes of the tree and the log, each once."""
+        if self.log is not self.tree:
+            self.by_folder[log.parent] = self.log
         self.tree.tree = file_bytes(tree)
         self.log.log = file_bytes(log) + values
         self.tree_wal, self.log_wal = file_bytes(f"{tree}-wal"), file_bytes(f"{log}-wal")

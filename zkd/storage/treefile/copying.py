@@ -112,7 +112,7 @@ def finish_copy(path: Path, edit: Edit, progress: PageProgress = quiet) -> Verif
     """Edit a file of copied pages, remove all deleted data from it, and verify the result. Returns
     None if it is damaged. Raises OSError, and apsw's errors about the disk."""
     try:
-        with closing(_open_copy(path)) as db:
+        with database.writing(_open_copy(path)) as db:
             schema.TreeMeta.read(db, path)  # an edit would give damaged values a new checksum
             with db:
                 edit(db)
@@ -122,7 +122,7 @@ def finish_copy(path: Path, edit: Edit, progress: PageProgress = quiet) -> Verif
                     db.execute(f"PRAGMA incremental_vacuum({REPORT_PAGES})").fetchall()
             if db.pragma("freelist_count"):
                 return None
-    except (apsw.FullError, apsw.IOError):
+    except database.DISK_ERRORS:
         raise
     except (apsw.Error, TreeDamaged, UnicodeDecodeError, TypeError):  # damage has any type
         return None
@@ -156,7 +156,7 @@ def as_generation(generation: int, tree_id: bytes, settings: TreeSettings) -> Ed
 def finish_generation(path: Path, verified: VerifiedTree, settings: TreeSettings) -> None:
     """Complete a verified copy as `GenerationWriter.finish` completes its file."""
     digest = schema.signed(verified.digest) if settings.digest_enabled else 0
-    with closing(_open_copy(path)) as db, db:
+    with database.writing(_open_copy(path)) as db, db:
         schema.put_tree_meta(db, {"digest": digest})
     sync_generation(path)
 

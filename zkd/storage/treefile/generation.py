@@ -15,7 +15,7 @@ import apsw
 from zkd.base import budget, failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
-from zkd.storage.database import INCREMENTAL
+from zkd.storage.database import INCREMENTAL, note_cause
 from zkd.storage.files import tree_path
 from zkd.storage.treefile import schema, sums
 from zkd.storage.treefile.schema import (
@@ -92,8 +92,9 @@ class GenerationWriter:
     def __enter__(self) -> GenerationWriter:
         return self
 
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is not None:
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if error is not None:
+            note_cause(error, self.db)
             self.abandon()
 
     def nodes(self, nodes: Iterable[NodeRow]) -> int:

@@ -143,7 +143,8 @@ class _Copy:
         self.path.touch(0o600)
         self.path.chmod(self.tree.path.stat().st_mode & 0o777)
         flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI
-        with closing(apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)) as db:
+        db = apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)
+        with database.writing(db):
             for pragma in ("page_size = 4096", "journal_mode = OFF", "synchronous = OFF"):
                 db.execute(f"PRAGMA main.{pragma}")
             db.pragma("auto_vacuum", database.INCREMENTAL, schema="main")

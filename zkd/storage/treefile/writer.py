@@ -373,7 +373,7 @@ class TreeWriter:
         """Roll back a failed flush or checkpoint. Retry later on a full disk, or raise `error`."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
-        if not database.is_full(error):
+        if not database.is_full(error, self.db):
             raise error
         self.full = True
         self.refusals += 1

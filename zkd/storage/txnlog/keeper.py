@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 
 import apsw
 
@@ -332,8 +331,10 @@ class LogKeeper:
             with self.log.syncing("FULL"):
                 if not database.cut_wal(self.log.db, wait_ms):
                     return False
-        except apsw.FullError:  # the main file cannot grow until rows are purged
-            self._lacks_space = True
+        except apsw.Error as error:
+            if not database.is_full(error):
+                raise
+            self._lacks_space = True  # the main file cannot grow until rows are purged
             database.cut_unused_wal(self.log.db, self.log.path)
             return False
         self._cuts_wal, self._cut_at, self._wal_bytes = False, 0.0, 0
@@ -366,7 +367,7 @@ class LogKeeper:
         """Checkpoint the whole WAL before a close; raises a background checkpoint's error first."""
         self.close()
         if self._job is not None:
-            with suppress(apsw.FullError):
+            with database.unless_full(self.log.db):
                 self._job.result()
         with self.log.syncing("FULL"):
             database.empty_wal(self.log.db)

@@ -244,7 +244,7 @@ class LogWriter:
         self.end, self._crc = row or (self.meta.purged_to, self.meta.chain_base)
 
     def _create(self) -> None:
-        with self.db:
+        with database.noting_cause(self.db), self.db:
             form = formats.LOGS[formats.LOG]
             self.db.execute(form.tables)
             put_meta(
@@ -307,6 +307,9 @@ class LogWriter:
                 self._execute(sql, values)
             failpoints.hit(point)
             self._execute("COMMIT")
+        except apsw.IOError as error:
+            database.note_cause(error, self.db)
+            raise
         finally:
             self._roll_back()
 

@@ -10,7 +10,6 @@ also covers the other fields, so it is void once such a release has overwritten 
 
 from __future__ import annotations
 
-import errno
 import os
 import struct
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
 from zkd.base.checksums import crc32
 from zkd.base.jute.codec import long, wrap_int
+from zkd.storage.database import is_full
 from zkd.storage.files import MARK_NAME, find_mark
 from zkd.storage.txnlog.log import LogMeta, LogReader
 
@@ -95,7 +95,7 @@ class Mark:
         try:
             os.pwrite(self._fd, slot.getvalue(), (seq & 1) * SLOT)
         except OSError as e:
-            if e.errno not in (errno.ENOSPC, errno.EDQUOT):
+            if not is_full(e):
                 raise  # an overwrite can fail on a full disk; an older mark is still true
 
     def sync(self) -> None:

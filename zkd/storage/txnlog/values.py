@@ -27,7 +27,7 @@ import apsw
 
 from zkd.base import failpoints
 from zkd.base.system.files import sync_folder
-from zkd.storage.database import never_repeated
+from zkd.storage.database import is_full, never_repeated
 from zkd.storage.files import value_files, value_path
 
 REFERENCE: Final = Struct(">28s4sQQI")
@@ -108,7 +108,8 @@ class ValueWriter:
 
     def store(self, columns: list[Any], threshold: int) -> ValueFile | None:
         """Write the large bodies in a flat list of zxid, body, CRC, zxid, ... durably, replace them
-        by references, and return their file. Does nothing if they total less than `threshold`."""
+        by references, and return their file. Does nothing if they total less than `threshold`, or
+        if the volume has no room for a further file, which may only lack an inode."""
         least = min(LARGE_BYTES, threshold)
         places = [at for at in range(1, len(columns), 3) if len(columns[at]) >= least]
         bodies = [columns[at] for at in places]
@@ -116,7 +117,12 @@ class ValueWriter:
             return None
         file = self._current
         if file is None or file.size >= min(FILE_BYTES, self.file_limit):
-            file = self._current = self._create()
+            try:
+                file = self._current = self._create()
+            except OSError as error:
+                if is_full(error):
+                    return None
+                raise
         _write(file.fd, bodies, file.size)
         failpoints.hit("log.values-written")
         with never_repeated(file.path):

@@ -28,6 +28,8 @@ CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 OF_SERVICE: Final = frozenset(("no_answer", "no_leader", "not_serving", "writes_wait", "disk_full"))
 """The problems that say why a server takes no clients or no writes."""
+INODES_LOW: Final = 32
+"""A start, a snapshot and a member's synchronization each create several files."""
 DISK_LOW_BYTES: Final = 1 << 30
 FREE_SHARE: Final = 0.05
 ROOM_SHARE: Final = 0.1
@@ -304,6 +306,14 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
     ]:
         text = f"This server has only {size(min(low))} of free disk space."
         yield Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full")
+    if (limit := least("zkd_disk_limit_bytes")) < inf:
+        text = f"The disk has refused writes beyond {size(limit)}, although it shows free space."
+        action = "Raise the quota of the server's user or directory."
+        yield Problem(WARNING, "disk_limited", text, action, "disk-full")
+    if least("zkd_disk_free_inodes") < INODES_LOW:
+        text = "The disk has almost no free inodes, so this server may fail to create files."
+        action = "Delete other programs' files; `df -i` shows the inodes."
+        yield Problem(WARNING, "inodes_exhausted", text, action, "disk-full")
     has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
     if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
         text = f"At the recent rate, the disk will be full in {left_s / 60:.0f} minutes."

@@ -161,7 +161,7 @@ class Descriptor:
 
 
 def _ended(error: OSError) -> OperatorError:
-    if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
+    if is_full(error) or error.errno == errno.EIO:
         return OperatorError(
             f"the spool file in dataDir cannot be written: {error.strerror}",
             code=system_code(error),
