@@ -54,12 +54,16 @@ def test_members_that_share_a_quorum_port_lead_in_turn() -> None:
             members.lines[sid] = ":".join([host, shared, *line.split(":")[2:]])
         for sid in members.lines:
             members.put(sid)
-        members.start()
+        members.start(1)
+        members.start(2)
+        assert members.leader() == 2, "server 1 has left the port to it"
+        members.start(3)
         members.all_serve()
-        members.kill(members.leader())
+        members.kill(2)
         members.all_serve()
 
 
+@pytest.mark.alone
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("blocked", [1, 2])
 async def test_two_voters_elect_a_leader_although_one_election_port_is_blocked(
@@ -74,7 +78,7 @@ async def test_two_voters_elect_a_leader_although_one_election_port_is_blocked(
             await members.leader(1, 2)
             took_s = time.monotonic() - began
     print(f"the election has taken {took_s:.2f} s")
-    assert took_s < 8.0, "the kernel ends the dead connection only after syncLimit"
+    assert took_s < 4.0, "the periodic check would replace the dead connection only later"
 
 
 @pytest.mark.needs("namespaces")
