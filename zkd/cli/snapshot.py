@@ -77,16 +77,20 @@ def snapshot(
     lower_priority()
     if scheduled:
         _wait_for_slot(config)
+    committed = committed_of(config)
     with bar(as_json) as progress:
         taken = passing_damage(config, take)(
             config,
             name,
             output,
-            committed=committed_of(config),
+            committed=committed,
             by_hand=not scheduled,
             scheduled=scheduled,
             progress=partial(progress, "znodes"),
         )
+    if config.distributed and committed is None and not scheduled:
+        what = f"this member serves no clients: changes after {taken.zxid:#x} may be missing"
+        click.echo(f"zkd: {what}", err=True)
     options.print_result(
         as_json,
         taken.as_object(),

@@ -327,6 +327,9 @@ class Suspicion:
         self.announce(leader, role.epoch)
         role.abandon(reason)
 
+    def has_announced(self, epoch: int) -> bool:
+        return epoch == self._announced
+
     def announce(self, leader: int, epoch: int) -> None:
         """Announce the end of `epoch` to all members (OVER), once. The message precedes this
         server's first vote, so that the others do not ignore that vote."""

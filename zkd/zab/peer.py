@@ -320,7 +320,7 @@ class QuorumPeer:
         self._suspicion.tick(role)
         self._watch_disk()
         if self.state.settings.measures_waits:
-            sampled = self.waits.tick(role, tick, aside=self.aside.lasts)
+            sampled = self.waits.tick(role, tick, self.aside.led_ms)
             if sampled and isinstance(role, Leader):
                 self.aside.tick(role)
         if isinstance(role, Leader) and role.retires and now_ms >= self._retires_at_ms:
@@ -533,7 +533,8 @@ class QuorumPeer:
         self._roll_call.role_over(role, silent=silent)
         if state.settings.measures_waits:
             self.waits.role_over()
-            self.aside.role_over(role, served=self._was_serving)
+            deposed = self._suspicion.has_announced(role.epoch)
+            self.aside.role_over(role, served=self._was_serving, deposed=deposed)
         if isinstance(role, Leader):
             leader = state.sid
             if reason == LATE:  # the end of its connections may be stuck behind their data

@@ -22,7 +22,7 @@ from zkd.zab.leading.learner_handler import HandlerPhase
 from zkd.zab.learning.learner import Learner
 from zkd.zab.outputs import SendProbe, StoodAside
 from zkd.zab.state import PeerState
-from zkd.zab.waits import Waits, reports_waits
+from zkd.zab.waits import Waits, predecessors_ms, reports_waits
 
 LATE: Final = "the other voters commit much faster without this leader"
 UNREACHABLE: Final = "the voters that have elected this server cannot connect to its quorum port"
@@ -34,6 +34,9 @@ ASK_EVERY_MS: Final = 1000
 REFUSALS: Final = 2
 """A server stands again after it could not join this many leaders, which may need its log. The
 first refusal is normal: a leader that is not established yet refuses a follower that is ahead."""
+TRANSFER_MS: Final = 250
+"""The wait that a transfer to a learner may cause, by filling the queue of the leader's link. With
+the margin, a second is excused."""
 DOUBLINGS: Final = 4
 """How often the patience for followers to connect doubles at most. It then exceeds initLimit."""
 
@@ -46,8 +49,7 @@ class StandingAside:
         self._waits = waits
         self._until_ms = 0
         self._has_failed = False
-        """This server's last role as leader has ended without a successor, and it has not served
-        since."""
+        """This server's last role as leader has failed, and it has not served since."""
         self._unserved = 0
         """How many roles in a row have ended before this server served."""
         self._refusals = 0
@@ -68,6 +70,12 @@ class StandingAside:
         return self._state.now_ms < self._until_ms
 
     @property
+    def led_ms(self) -> int:
+        """The figure with which this server has recently stood aside, or 0. It is at most half the
+        patience, so that a successor whose writes are stuck is still late within seconds."""
+        return min(self._wait_ms, self._waits.patience_ms // 2) if self.lasts else 0
+
+    @property
     def yields(self) -> bool:
         """Whether this server begins an election without being a candidate."""
         return (self.lasts or self._has_failed) and self._refusals < REFUSALS
@@ -79,13 +87,14 @@ class StandingAside:
     def serves(self) -> None:
         self._has_failed, self._unserved, self._refusals = False, 0, 0
 
-    def role_over(self, role: Leader | Learner, *, served: bool) -> None:
+    def role_over(self, role: Leader | Learner, *, served: bool, deposed: bool) -> None:
+        """`deposed`: the role has ended because a quorum did not hear its leader."""
         state = self._state
         if not served:
             self._unserved += 1
             self._refusals = 0 if isinstance(role, Leader) else self._refusals + 1
         self._dials, self._asked_ms = {}, None
-        if isinstance(role, Leader) and role.appointed is None:
+        if isinstance(role, Leader) and (deposed or not served):
             self._has_failed = state.committed_verifier.voters != {state.sid}
 
     # ---- a leader without followers
@@ -114,7 +123,7 @@ class StandingAside:
         if self._asked_ms is not None and state.now_ms - self._asked_ms < ASK_EVERY_MS:
             return
         wait_ms = waits.leader_ms(role)
-        if min(wait_ms, waits.write.present_ms) <= LATE_MS:
+        if waits.write.present_ms <= LATE_MS or not is_late(wait_ms, self._excused_ms(role)):
             return
         live = role.learners.in_phase(HandlerPhase.LIVE)
         able = [one.sid for one in live if one.sid is not None and reports_waits(one)]
@@ -126,6 +135,12 @@ class StandingAside:
         self._batches = 1 + role.broadcast.uncommitted_bytes() // PROBE_BYTES
         for sid, other in itertools.combinations(voters, 2):
             state.out.append(SendProbe(sid, Probe(ASK, other, state.now_ms)))
+
+    def _excused_ms(self, role: Leader) -> int:
+        """The wait that comes with the role, as far as it is known: a predecessor has had it, or
+        this leader shares its link with a transfer that a successor would have to repeat."""
+        transfers = any(handler.sync is not None for handler in role.handlers.values())
+        return max(predecessors_ms(role), TRANSFER_MS if transfers else 0)
 
     def _is_quorum(self, sids: set[int]) -> bool:
         return all(verifier.contains_quorum(sids) for verifier in self._state.verifiers)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.base.jute.quorum import BeatWaits
+from zkd.base.jute.quorum import NO_QUORUM, BeatWaits
 from zkd.zab.health import LATE_MS, PATIENCE_MS, Wait, is_late
 from zkd.zab.inputs import Tick
 from zkd.zab.leading.leader import Leader, LeaderPhase
@@ -53,7 +53,7 @@ class Waits:
         The driver sets it."""
         self.late = False
         """This learner must serve no clients, because the other members serve them much faster."""
-        self._late_since_ms: int | None = None
+        self._late_for_ms = 0
         self._sampled_ms: int | None = None
         self._worked_ms = 0
         self._timed_zxid = 0
@@ -62,7 +62,7 @@ class Waits:
 
     def role_over(self) -> None:
         self.links, self.write = {}, Wait(self.patience_ms)
-        self.late, self._late_since_ms = False, None
+        self.late, self._late_for_ms = False, 0
 
     def own_ms(self) -> int:
         """What this server adds to a write, with a pause that no sample has shown yet."""
@@ -77,9 +77,9 @@ class Waits:
         period_ms = self._state.settings.period_ms
         return period_ms if period_ms >= SAMPLE_MS else SAMPLE_MS + period_ms
 
-    def tick(self, role: Leader | Learner | None, tick: Tick, *, aside: bool) -> bool:
-        """Take a sample of each wait, if one is due; True if so. `aside`: this server is no
-        candidate."""
+    def tick(self, role: Leader | Learner | None, tick: Tick, led_ms: int) -> bool:
+        """Take a sample of each wait, if one is due; True if so. `led_ms`: the figure with which
+        this server has recently stood aside as the leader, or 0."""
         now_ms = self._state.now_ms
         self._worked_ms += tick.worked_ms
         if self._sampled_ms is None:
@@ -100,7 +100,7 @@ class Waits:
             has_readers = tick.holds and self.disk.present_ms <= LATE_MS
             self._sample_leader(role, here_ms, span_ms, is_loaded=is_loaded or has_readers)
             if role.heartbeats is not None:
-                role.heartbeats.own_waits = BeatWaits(0, 0, aside or self.late)
+                role.heartbeats.own_waits = BeatWaits(0, led_ms, led_ms > 0 or self.late)
         return True
 
     def _disk_age_ms(self) -> int:
@@ -122,9 +122,12 @@ class Waits:
         quorum_ms = max(here_ms, self._at_quorum(role, ages))
         self.write.sample(0 if is_loaded else quorum_ms, span_ms, state.now_ms)
         others_ms = max(quorum_ms, self.leader_ms(role))
+        serving = set(role.learners.acks)
         for handler in live:
             if handler.heartbeats is not None:
-                handler.heartbeats.own_waits = BeatWaits(ages[handler.conn], others_ms, False)
+                is_needed = not role.is_quorum({sid for sid in serving if sid != handler.sid})
+                without_ms = NO_QUORUM if is_needed else others_ms
+                handler.heartbeats.own_waits = BeatWaits(ages[handler.conn], without_ms, False)
             if reports_waits(handler) and not handler.observer:
                 handler.measure(was_late=links[handler.conn].was_late)
 
@@ -156,27 +159,28 @@ class Waits:
         said = None if heartbeats is None else heartbeats.their_waits
         if heartbeats is None or said is None:
             return
-        silent_ms = state.now_ms - role.heard_ms - state.settings.tick_ms // 2  # between two PINGs
-        wait_ms = max(silent_ms, heartbeats.silent_ms(state.now_ms) - state.settings.period_ms)
-        if not role.observer:  # an observer that only lags still serves its readers well
-            wait_ms = max(wait_ms, here_ms, said.link_ms)
+        if role.observer:  # one that only lags still serves its readers well
+            wait_ms = min(said.link_ms, state.now_ms - role.heard_ms)
+        else:
+            wait_ms = max(said.link_ms, here_ms)
+        wait_ms = max(wait_ms, heartbeats.silent_ms(state.now_ms) - state.settings.period_ms)
         self.write.sample(0 if is_loaded or heartbeats.busy else wait_ms, span_ms, state.now_ms)
-        self._judge(said.quorum_ms)
+        self._judge(said.quorum_ms, span_ms)
 
-    def _judge(self, others_ms: int) -> None:
-        """Send the clients away when the wait has been late for `keep_clients_ms`. Admit clients
-        again when its figure is no longer late."""
-        now_ms, write = self._state.now_ms, self.write
-        if self.keep_clients_ms is None or not is_late(write.figure_ms, others_ms):
-            self._late_since_ms = None
+    def _judge(self, others_ms: int, span_ms: int) -> None:
+        """Send the clients away when late samples add up to `keep_clients_ms`. Admit clients again
+        when the figure is no longer late."""
+        write, keep_ms = self.write, self.keep_clients_ms
+        if keep_ms is None or others_ms == NO_QUORUM or not is_late(write.figure_ms, others_ms):
+            self._late_for_ms = 0
             self._set_late(False, others_ms)
-            return
-        if self._late_since_ms is None:
-            self._late_since_ms = now_ms
-        late_for_ms = self.patience_ms + now_ms - self._late_since_ms
-        lasts = is_late(write.lasting_ms, others_ms) and write.lasting_ms > DISCONNECT_MS
-        if lasts and late_for_ms >= self.keep_clients_ms:
-            self._set_late(True, others_ms)
+        elif is_late(write.present_ms, others_ms):
+            # One long pause proves little, because the leader's figure is from before it.
+            step_ms = min(span_ms, self.patience_ms) if self._late_for_ms else self.patience_ms
+            self._late_for_ms += step_ms
+            has_lasted = self._late_for_ms >= max(keep_ms, 2 * self.patience_ms)
+            if has_lasted and write.lasting_ms > DISCONNECT_MS:
+                self._set_late(True, others_ms)
 
     def _set_late(self, late: bool, others_ms: int) -> None:
         if late != self.late:
@@ -186,6 +190,12 @@ class Waits:
 
 def _said(handler: LearnerHandler) -> BeatWaits | None:
     return None if handler.heartbeats is None else handler.heartbeats.their_waits
+
+
+def predecessors_ms(role: Leader) -> int:
+    """The longest wait for which one of this leader's learners has recently stood aside."""
+    reports = [_said(handler) for handler in role.handlers.values()]
+    return max([said.quorum_ms for said in reports if said is not None], default=0)
 
 
 def reports_waits(handler: LearnerHandler) -> bool:

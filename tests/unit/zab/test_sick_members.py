@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
@@ -158,6 +159,26 @@ def test_a_stopping_leader_does_not_name_a_server_that_stands_aside():
     assert group.leader() is other
 
 
+@pytest.mark.parametrize("down_ms", [2000, 3000])
+def test_a_leader_whose_only_follower_restarts_is_elected_again_at_once(down_ms):
+    group = healthy(2)
+    group.nodes[1].crash()
+    group.write(b"missed")
+    group.run(down_ms)
+    group.nodes[1].start()
+    assert group.run(900, group.all_serve)
+
+
+def test_slowness_that_comes_with_the_role_deposes_only_one_leader():
+    group = healthy()
+    for _ in range(12):
+        group.network.lag_ms = dict.fromkeys(links_of(group, group.leader().sid), 125)
+        write_for(group, 4000)
+        group.network.lag_ms.clear()
+        write_for(group, 1000)
+    assert len(outputs(group, o.StoodAside)) == 1
+
+
 # ---- members that are equally slow
 
 
@@ -286,10 +307,29 @@ def test_a_burst_on_a_narrow_link_disconnects_nobody():
     assert not outputs(group, o.Lateness)
 
 
-def test_a_follower_that_the_quorum_needs_keeps_its_clients():
+def test_two_pauses_of_a_follower_disconnect_nobody():
+    group = healthy()
+    for pause_ms, then_ms in ((1700, 2600), (700, 5000)):
+        group.nodes[1].stall(pause_ms)
+        write_for(group, pause_ms + then_ms)
+    assert not outputs(group, o.Lateness)
+
+
+def test_an_idle_follower_with_a_shorter_tick_is_not_late():
+    group = healthy()
+    group.nodes[1].crash()
+    group.settings = replace(group.settings, tick_ms=500, sync_limit=20)
+    group.nodes[1].start()
+    group.run(30_000)
+    assert not outputs(group, o.Lateness)
+
+
+@pytest.mark.parametrize("fault", [delay, lambda group, sid: group.nodes[3].stall(6000)])
+def test_a_follower_that_the_quorum_needs_keeps_its_clients(fault):
     group = healthy()
     group.nodes[2].crash()
-    delay(group, 1)
+    group.run(1000)
+    fault(group, 1)
     write_for(group, 15_000)
     assert not outputs(group, o.Lateness)
 

@@ -399,13 +399,18 @@ def read_long(data: bytes | None, what: str) -> int:
     return int(LONG.unpack_from(data)[0])
 
 
+NO_QUORUM: Final = -1
+"""In `BeatWaits`: the other servers achieve nothing without the recipient."""
+
+
 class BeatWaits(NamedTuple):
     """What a heartbeat says about the health of its sender (`zkd/zab/waits.py`)."""
 
     link_ms: int
     """From a leader: the present round trip on the recipient's main connection."""
     quorum_ms: int
-    """From a leader: how long its writes wait for a quorum."""
+    """From a leader: how long its writes wait for a quorum, or NO_QUORUM. From a learner: how long
+    they waited when it has recently stood aside as the leader, or 0."""
     aside: bool
     """From a learner: it should not become the leader."""
 

@@ -245,6 +245,8 @@ class Election:
                 moved_on = self.has_left(from_sid, theirs, fle.current_vote)
                 outputs.append(SeenLooking(from_sid, moved_on))
         outputs += fle.received(from_sid, theirs, now_ms)
+        if self._polls >= YIELD_POLLS and self._is_needed():
+            outputs += self._search(fle.last_zxid, now_ms, candidate=True)
         fle.check_invariants()
         return outputs
 
@@ -470,8 +472,10 @@ class Election:
         """Whether this server, which yields, has the best log of the searching voters, while the
         other voters that it hears are no quorum."""
         fle = self.fle
+        if not (self._yields and self._may_lead) or self._cut_off or fle.candidate:
+            return False
         searching = [vote for vote in fle.votes.values() if vote.state is ServerState.LOOKING]
-        if not (self._yields and searching and fle.proposal.leader == NOBODY):
+        if not searching or fle.proposal.leader != NOBODY:
             return False
         return not self.electorate.verifier.contains_quorum(fle.reached - {self.sid})
 
