@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.base.jute.election import Doubt, Probe
+from zkd.base.jute.election import Doubt, Trip
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
@@ -53,11 +53,11 @@ class Doubted:
 
 
 @dataclass(frozen=True, slots=True)
-class Probed:
+class TripArrived:
     """A step of a comparison between a leader and its followers has come on the election port."""
 
     from_sid: int
-    probe: Probe
+    trip: Trip
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +294,7 @@ Input = (
     Tick
     | Notified
     | Doubted
-    | Probed
+    | TripArrived
     | Connected
     | ConnectFailed
     | Accepted

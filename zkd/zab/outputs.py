@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.base.jute.election import Doubt, Probe
+from zkd.base.jute.election import Doubt, Trip
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Authinfo, Packet
 from zkd.base.session_key import SessionKey
@@ -160,11 +160,11 @@ class SendDoubt:
 
 
 @dataclass(frozen=True, slots=True)
-class SendProbe:
+class SendTrip:
     """Send a step of a comparison on the election port, as `SendDoubt` is sent."""
 
     to_sid: int
-    probe: Probe
+    trip: Trip
 
 
 @dataclass(frozen=True, slots=True)
@@ -539,7 +539,7 @@ Output = (
     | PutAside
     | Notify
     | SendDoubt
-    | SendProbe
+    | SendTrip
     | ConnectAll
     | Connect
     | ConnectSide

@@ -210,8 +210,8 @@ class QuorumPeer:
                 self._notified(event.from_sid, event.notification)
         elif isinstance(event, i.Doubted):
             self._doubted(event)
-        elif isinstance(event, i.Probed):
-            self._probed(event)
+        elif isinstance(event, i.TripArrived):
+            self._trip_arrived(event)
         elif isinstance(event, i.Oracle):
             self.state.oracle = event.said
             self.election.hear_oracle(event.said)
@@ -341,10 +341,10 @@ class QuorumPeer:
         else:
             role.leave(DISK_STALLED)
 
-    def _probed(self, event: i.Probed) -> None:
+    def _trip_arrived(self, event: i.TripArrived) -> None:
         role = self.role
         if self.state.settings.measures_waits and event.from_sid in self.election.electorate.voters:
-            quick = self.aside.received(event.from_sid, event.probe, role)
+            quick = self.aside.received(event.from_sid, event.trip, role)
             if quick and isinstance(role, Leader):
                 role.step_back(LATE, self.election.round + 1, self.election.electorate.heirs(quick))
 

@@ -15,12 +15,12 @@ from __future__ import annotations
 import itertools
 from typing import Final
 
-from zkd.base.jute.election import ASK, BACK, OUT, PROBE_BYTES, RESULT, Doubt, Probe
+from zkd.base.jute.election import ASK, BACK, OUT, TRIP_BYTES, RESULT, Doubt, Trip
 from zkd.zab.health import LATE_MS, is_late
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.leading.learner_handler import HandlerPhase
 from zkd.zab.learning.learner import Learner
-from zkd.zab.outputs import SendProbe, StoodAside
+from zkd.zab.outputs import SendTrip, StoodAside
 from zkd.zab.state import PeerState
 from zkd.zab.waits import Waits, predecessors_ms, reports_waits
 
@@ -60,7 +60,7 @@ class StandingAside:
         self._wait_ms = 0
         """This leader's figure when it asked."""
         self._batches = 1
-        """This leader's uncommitted bytes when it asked, in probes."""
+        """This leader's uncommitted bytes when it asked, in trips."""
         self._quick: dict[int, set[int]] = {}
         """For each follower, the followers that it has reached much faster than the leader does."""
 
@@ -132,9 +132,9 @@ class StandingAside:
             return
         self._asked_ms, self._wait_ms = state.now_ms, wait_ms
         self._quick = {sid: {sid} for sid in voters}
-        self._batches = 1 + role.broadcast.uncommitted_bytes() // PROBE_BYTES
+        self._batches = 1 + role.broadcast.uncommitted_bytes() // TRIP_BYTES
         for sid, other in itertools.combinations(voters, 2):
-            state.out.append(SendProbe(sid, Probe(ASK, other, state.now_ms)))
+            state.out.append(SendTrip(sid, Trip(ASK, other, state.now_ms)))
 
     def _excused_ms(self, role: Leader) -> int:
         """The wait that comes with the role, as far as it is known: a predecessor has had it, or
@@ -145,33 +145,33 @@ class StandingAside:
     def _is_quorum(self, sids: set[int]) -> bool:
         return all(verifier.contains_quorum(sids) for verifier in self._state.verifiers)
 
-    def received(self, sid: int, probe: Probe, role: Leader | Learner | None) -> frozenset[int]:
+    def received(self, sid: int, trip: Trip, role: Leader | Learner | None) -> frozenset[int]:
         """Handle a voter's message. Returns the followers that should lead in this server's place;
         none unless the message shows that this leader is late."""
         state = self._state
-        if isinstance(role, Learner) and probe.kind != RESULT:
-            self._pass_on(sid, probe, role.leader)
-        elif isinstance(role, Leader) and probe.kind == RESULT and probe.asked_ms == self._asked_ms:
-            others_ms = probe.time_ms * self._batches + probe.own_ms
-            if self._count(sid, probe.sid, others_ms):
+        if isinstance(role, Learner) and trip.kind != RESULT:
+            self._pass_on(sid, trip, role.leader)
+        elif isinstance(role, Leader) and trip.kind == RESULT and trip.asked_ms == self._asked_ms:
+            others_ms = trip.time_ms * self._batches + trip.own_ms
+            if self._count(sid, trip.sid, others_ms):
                 self._until_ms, self._asked_ms = state.now_ms + ASIDE_MS, None
                 state.out.append(StoodAside(self._wait_ms, others_ms))
                 quick = self._quick
                 return frozenset([one for one in quick if self._is_quorum(quick[one])])
         return frozenset()
 
-    def _pass_on(self, sid: int, probe: Probe, leader: int) -> None:
+    def _pass_on(self, sid: int, trip: Trip, leader: int) -> None:
         """Take a follower's step of a comparison. The message has all the state."""
-        state, own_ms = self._state, max(probe.own_ms, self._waits.own_ms())
-        if probe.kind == ASK and sid == leader and probe.sid in state.committed.servers:
-            out = Probe(OUT, leader, probe.asked_ms, state.now_ms, own_ms)
-            state.out.append(SendProbe(probe.sid, out))
-        elif probe.kind == OUT:
-            back = Probe(BACK, probe.sid, probe.asked_ms, probe.time_ms, own_ms)
-            state.out.append(SendProbe(sid, back))
-        elif probe.kind == BACK and probe.sid == leader and 0 <= probe.time_ms <= state.now_ms:
-            result = Probe(RESULT, sid, probe.asked_ms, state.now_ms - probe.time_ms, own_ms)
-            state.out.append(SendProbe(leader, result))
+        state, own_ms = self._state, max(trip.own_ms, self._waits.own_ms())
+        if trip.kind == ASK and sid == leader and trip.sid in state.committed.servers:
+            out = Trip(OUT, leader, trip.asked_ms, state.now_ms, own_ms)
+            state.out.append(SendTrip(trip.sid, out))
+        elif trip.kind == OUT:
+            back = Trip(BACK, trip.sid, trip.asked_ms, trip.time_ms, own_ms)
+            state.out.append(SendTrip(sid, back))
+        elif trip.kind == BACK and trip.sid == leader and 0 <= trip.time_ms <= state.now_ms:
+            result = Trip(RESULT, sid, trip.asked_ms, state.now_ms - trip.time_ms, own_ms)
+            state.out.append(SendTrip(leader, result))
 
     def _count(self, sid: int, other: int, others_ms: int) -> bool:
         """Record what two followers achieve. True if one of them now has a quick quorum."""

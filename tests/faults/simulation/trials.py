@@ -85,6 +85,8 @@ def _release(group: Group, holders: Sequence[Holder]) -> None:
 
 
 def slow_disk(group: Group) -> None:
+    group.run(STEP_BACK_MS)  # a broken connection, or a late leader, may be found only now
+    group.run(GO_ON_MS, group.all_serve)
     node = _victim(group)
     if node is None or group.leader().peer.role.retires:  # that leader is about to hand over
         return

@@ -154,7 +154,7 @@ class Network:
         if to.peer is None or link in self.cut_links or self._lost():
             return
         when = self.group.now + self.delay() + self.lag_ms.get(link, 0)
-        if isinstance(message, i.Probed) and message.probe.kind in (OUT, BACK):
+        if isinstance(message, i.TripArrived) and message.trip.kind in (OUT, BACK):
             txn_ms, until_ms = self.saturated.get(link, (0, 0))
             when = max(when, min(when + txn_ms, until_ms))
         when = max(self._last.get(link, 0), when)

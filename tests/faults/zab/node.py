@@ -272,9 +272,9 @@ class Node:
         elif isinstance(output, o.SendDoubt):
             group.log(self.sid, f"doubts (to {output.to_sid})", output.doubt)
             group.network.tell(self.sid, output.to_sid, i.Doubted(self.sid, output.doubt))
-        elif isinstance(output, o.SendProbe):
-            group.log(self.sid, f"probes (to {output.to_sid})", output.probe)
-            group.network.tell(self.sid, output.to_sid, i.Probed(self.sid, output.probe))
+        elif isinstance(output, o.SendTrip):
+            group.log(self.sid, f"times a trip (to {output.to_sid})", output.trip)
+            group.network.tell(self.sid, output.to_sid, i.TripArrived(self.sid, output.trip))
         elif isinstance(output, o.StoodAside):
             group.log(self.sid, "stands aside", output)
             group.count("leaders that stood aside")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.base.jute.election import ASK, OUT, PROBE_BYTES, Doubt, Probe, is_notification
+from zkd.base.jute.election import ASK, OUT, TRIP_BYTES, Doubt, Trip, is_notification
 from zkd.base.jute.quorum import BeatWaits, beat, read_beat, read_beat_waits
 from zkd.zab.health import PATIENCE_MS, Wait, is_late
 
@@ -52,9 +52,9 @@ def test_a_heartbeat_with_waits_begins_as_one_without():
 
 
 @pytest.mark.parametrize(("kind", "is_large"), [(ASK, False), (OUT, True)])
-def test_a_probe_is_taken_for_nothing_else(kind, is_large):
-    probe = Probe(kind, 2, 1000, 5, 6)
-    data = probe.encode()
-    assert (Probe.read(data), len(data) == PROBE_BYTES) == (probe, is_large)
+def test_a_trip_is_taken_for_nothing_else(kind, is_large):
+    trip = Trip(kind, 2, 1000, 5, 6)
+    data = trip.encode()
+    assert (Trip.read(data), len(data) == TRIP_BYTES) == (trip, is_large)
     assert (Doubt.read(data), is_notification(data)) == (None, False)
-    assert Probe.read(data[:20]) is None
+    assert Trip.read(data[:20]) is None

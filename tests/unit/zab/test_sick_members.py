@@ -254,13 +254,13 @@ def test_a_leader_stays_if_too_few_followers_can_say_what_they_achieve(measuring
     delay(group, 3)
     write_for(group, 10_000)
     assert group.leader().sid == 3
-    assert not outputs(group, o.SendProbe)
+    assert not outputs(group, o.SendTrip)
 
 
-def test_a_healthy_ensemble_sends_no_probe():
+def test_a_healthy_ensemble_times_no_trip():
     group = healthy(5, 1)
     write_for(group, 10_000)
-    assert not outputs(group, o.SendProbe)
+    assert not outputs(group, o.SendTrip)
 
 
 # ---- a late learner

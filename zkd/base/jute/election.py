@@ -53,14 +53,14 @@ ASK: Final = 1
 OUT: Final = 2
 BACK: Final = 3
 RESULT: Final = 4
-"""The kinds of `Probe`, in their order. A leader sends ASK to a follower, which sends OUT to
+"""The kinds of `Trip`, in their order. A leader sends ASK to a follower, which sends OUT to
 another follower. That one answers BACK, and the first sends the leader the RESULT."""
-PROBE_BYTES: Final = 32 << 10
+TRIP_BYTES: Final = 32 << 10
 """The length of OUT and BACK. They are several packets of any MTU, so that they meet the losses and
 the narrow links that writes would meet."""
 
-_PROBE = Struct(">4sBqqqq")
-_PROBE_MARK = b"trip"
+_TRIP = Struct(">4sBqqqq")
+_TRIP_MARK = b"trip"
 
 KEEP: Final = b"keep"
 """zkd's offer to use a connection that the lower ID has opened, and the answer that accepts it."""
@@ -213,7 +213,7 @@ class Doubt(NamedTuple):
         return cls(*_DOUBT.unpack(data)[1:])
 
 
-class Probe(NamedTuple):
+class Trip(NamedTuple):
     """zkd's message by which a leader learns how quickly its followers could commit without it. It
     goes only to servers whose heartbeats have `BeatWaits`."""
 
@@ -225,24 +225,24 @@ class Probe(NamedTuple):
     time_ms: int = 0
     """In OUT and BACK the time of OUT by its sender's clock; in RESULT the round trip."""
     own_ms: int = 0
-    """The longest wait for a disk or a processor on the followers that the probe has passed."""
+    """The longest wait for a disk or a processor on the followers that the trip has passed."""
 
     def encode(self) -> bytes:
         """Encode the message without its length."""
-        head = _PROBE.pack(_PROBE_MARK, *self)
-        return head.ljust(PROBE_BYTES, b"\0") if self.kind in (OUT, BACK) else head
+        head = _TRIP.pack(_TRIP_MARK, *self)
+        return head.ljust(TRIP_BYTES, b"\0") if self.kind in (OUT, BACK) else head
 
     @classmethod
-    def read(cls, data: bytes) -> Probe | None:
+    def read(cls, data: bytes) -> Trip | None:
         """Decode a message without its length prefix; None if it is of another type."""
-        if len(data) < _PROBE.size or not data.startswith(_PROBE_MARK):
+        if len(data) < _TRIP.size or not data.startswith(_TRIP_MARK):
             return None
-        return cls(*_PROBE.unpack_from(data)[1:])
+        return cls(*_TRIP.unpack_from(data)[1:])
 
 
 def is_notification(message: bytes) -> bool:
     """Whether a message is a notification, rather than one of zkd's extensions."""
-    return len(message) >= MESSAGE_MIN and not message.startswith(_PROBE_MARK)
+    return len(message) >= MESSAGE_MIN and not message.startswith(_TRIP_MARK)
 
 
 def frame(message: bytes) -> bytes:

@@ -82,9 +82,9 @@ class ElectionChannel:
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))
             return
-        probe = votes.Probe.read(message)
-        if probe is not None:
-            self._driver.feed(i.Probed(sid, probe))
+        trip = votes.Trip.read(message)
+        if trip is not None:
+            self._driver.feed(i.TripArrived(sid, trip))
             return
         vote = votes.WireNotification.read(message)
         if vote is None or vote.state not in _STATES:
@@ -138,8 +138,8 @@ class ElectionChannel:
     def send_doubt(self, output: o.SendDoubt) -> None:
         self.port.say(output.to_sid, output.doubt.encode())
 
-    def send_probe(self, output: o.SendProbe) -> None:
-        self.port.say(output.to_sid, output.probe.encode())
+    def send_trip(self, output: o.SendTrip) -> None:
+        self.port.say(output.to_sid, output.trip.encode())
 
 
 class Network:
@@ -214,7 +214,7 @@ class Network:
         return {
             o.Notify: election.notify,
             o.SendDoubt: election.send_doubt,
-            o.SendProbe: election.send_probe,
+            o.SendTrip: election.send_trip,
             o.ConnectAll: lambda _: election.port.connect_all(),
             o.Connect: self.connector.connect,
             o.ConnectSide: self.connector.connect_side,
