@@ -15,7 +15,7 @@ from __future__ import annotations
 import itertools
 from typing import Final
 
-from zkd.base.jute.election import ASK, BACK, OUT, TRIP_BYTES, RESULT, Doubt, Trip
+from zkd.base.jute.election import ASK, BACK, OUT, RESULT, TRIP_BYTES, Doubt, Trip
 from zkd.zab.health import LATE_MS, is_late
 from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.leading.learner_handler import HandlerPhase
