@@ -367,7 +367,7 @@ def overload(lab: Lab) -> None:
     lab.repeat(lambda: pipeline(client, wire.SET_DATA, SET, 100), 0)
 
 
-@fault("SyncsPending", held="LatencyBurns BudgetErodes")
+@fault("MemberSlow", held="SyncsPending LatencyBurns BudgetErodes")
 def slow_followers(lab: Lab) -> None:
     """30 clients sync while both followers take 300 ms for each proposal"""
     ensemble = lab.ensemble()

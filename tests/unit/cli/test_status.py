@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -20,7 +21,9 @@ from zkd.ops.client import server_status
 from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import REASON, WRITES_WAIT
 from zkd.ops.client.words import parse_mntr, parse_srvr
-from zkd.ops.diagnosis import checkup
+from zkd.ops.diagnosis import checkup, examination
+from zkd.ops.local.members import Replies, Silence
+from zkd.telemetry.status.problems import Problem
 
 MNTR = """zk_version\t3.9.5
 zk_uptime\t90061000
@@ -241,6 +244,24 @@ def test_a_process_that_is_late_once_fails_no_command(
     monkeypatch.setattr(server_status, "inquire", inquire_once)
     with answering(answers) as address:
         assert cli.main([command, address]) == 0
+
+
+@pytest.mark.parametrize("command", ["status", "doctor"])
+def test_only_the_named_member_decides_the_exit_status(
+    command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Server 1 is named. Server 2 has a damaged tree, and server 3 is down."""
+    damage = asdict(Problem("critical", "tree_damaged", "DAMAGE", "", None))
+    own = {"role": "leader", "serving": True, "problems": [], "client_addresses": []}
+    own["membership"] = "\n".join(f"server.{sid}=zk{sid}:1:2" for sid in (1, 2, 3))
+    answers = {1: own, 2: own | {"role": "follower", "problems": [damage]}}
+    replies = Replies(1, answers, {3: Silence("unreachable", "")})
+    with answering({"srvr": SRVR.replace("standalone", "leader")}) as address:
+        monkeypatch.setattr(examination, "_ask", lambda *_: (replies, address))
+        assert cli.main([command, address]) == 0
+        assert_facts(capsys.readouterr().out, "Server 2: DAMAGE", "Server 3")
+        own["problems"] = [damage]
+        assert cli.main([command, address]) == 1
 
 
 @pytest.mark.parametrize(

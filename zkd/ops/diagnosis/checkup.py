@@ -29,7 +29,9 @@ _FAULTS: Final = frozenset(
 )
 """The warnings for which `zkd doctor` exits with 1. Scripts rely on that status, so no other
 warning counts."""
-_PASSING: Final = frozenset(("process_silent", "several_leaders", *SLOW_CODES.values()))
+_PASSING: Final = frozenset(
+    ("process_silent", "several_leaders", "leader_unreachable", *SLOW_CODES.values())
+)
 """The critical problems that a busy machine or an election can show for a moment."""
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from zkd.config.servers import Membership
 from zkd.ops.ensemble.reports import MemberReport
-from zkd.ops.ensemble.slow_members import slow_members
+from zkd.ops.ensemble.slow_members import SLOW_CODES, slow_members
 from zkd.ops.ensemble.strength import strength_of
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.health import LAG_MAX
@@ -101,6 +101,8 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
     ]
     if leader is not None and any(problem.member in (leader_id, None) for problem in compared):
         found = [one for one in found if not _is_due_to(leader, one)]
+    if _has_replaced_leader(found):  # the median of a minute still has that leader's writes
+        found = [one for one in found if one.code != "writes_slow"]
     return Verdict(list(members.values()), sorted(found, key=lambda one: one.severity != CRITICAL))
 
 
@@ -209,6 +211,12 @@ def _is_due_to(leader: MemberReport, problem: Problem) -> bool:
     return problem.code in ("member_lags", "writes_slow")
 
 
+def _has_replaced_leader(found: Sequence[Problem]) -> bool:
+    """Whether a member that stands aside is still slow."""
+    slow = {one.member for one in found if one.code in SLOW_CODES.values()}
+    return any(one.code == "standing_aside" and one.member in slow for one in found)
+
+
 def _of_quorum(members: Mapping[int, MemberReport], listed: Membership) -> Iterator[Problem]:
     if not listed.servers:
         return
@@ -257,7 +265,9 @@ def _of_member(sid: int, members: Mapping[int, MemberReport]) -> Iterator[Proble
     code, reason = outage.reason_code, report.reason.text
     text = f"{name} is not serving clients" + (f": {reason}." if reason else ".")
     action = "Wait while it makes progress." if code in STEPS else "Check its log."
-    runbook = outage.runbook if code == LATE.code else "slow-start"
+    action, runbook = (
+        (outage.action, outage.runbook) if code == LATE.code else (action, "slow-start")
+    )
     yield Problem(WARNING, "member_not_serving", text, action, runbook, *where, code)
 
 
