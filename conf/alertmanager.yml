@@ -42,7 +42,7 @@ inhibit_rules:
     target_matchers: [alertname = ZkdProblem, 'code =~ "member_silent|network_slow"']
     equal: [env, ensemble]
   - source_matchers: ['alertname =~ "Zkd(DiskFull|HistoryFails|AuditFails)"']
-    target_matchers: [alertname = ZkdProblem, code = task_failing]
+    target_matchers: [alertname = ZkdProblem, 'code =~ "task_failing|disk_limited|inodes_exhausted"']
     equal: [env, ensemble]
   # The clients of a member that is down or has restarted move to the others.
   - source_matchers: ['alertname =~ "Zkd(MemberDown|Restarted|LeaderFlaps)"']

@@ -76,7 +76,7 @@ groups:
           action: "run zkd status on any member: it says whether the disk, the network or the CPU is the likely cause"
           runbook: docs/runbooks/slow-writes.md
       - alert: ZkdProblem
-        expr: max by (job, env, ensemble, member, code) (zkd_problem{code=~"member_silent|several_leaders|network_slow|clock_skew|unlisted_server|release_too_old|port_unreachable|name_lost|complaint|task_failing|keeper_stored|quota_near_limit"}) > 0
+        expr: max by (job, env, ensemble, member, code) (zkd_problem{code=~"member_silent|several_leaders|network_slow|clock_skew|unlisted_server|release_too_old|port_unreachable|name_lost|complaint|disk_limited|inodes_exhausted|task_failing|keeper_stored|quota_near_limit"}) > 0
         for: 15m  # longer than the alerts that identify a cause
         labels: {severity: warning}
         annotations:

@@ -206,6 +206,8 @@ def _is_due_to(leader: MemberReport, problem: Problem) -> bool:
         return False
     if problem.code == "member_silent":
         return leader.is_asked  # the question has crossed the leader's link
+    if problem.code == "port_unreachable":
+        return problem.reporter == leader.id
     if problem.code == "member_not_serving":
         return problem.reason_code in _LACKS_LEADER
     return problem.code in ("member_lags", "writes_slow")

@@ -9,6 +9,7 @@ Its main loop waits for no plugin: whatever can block has a thread.
 | console | samples for the charts; the API's routes run in pools | `console/` |
 | one per plugin | commit observers, exporters, traces | `observers`, `exporters`, `traces` |
 | answers (4) | the topics that members ask about | `member_answers`, `own_views` |
+| on request | asks the other members for their reports, for the verdict | `standing` |
 | snapshots | the schedule; a child process takes each one | `snapshots`, `snapshot_child` |
 | events | writes the events of all processes to timeline.jsonl | `process` |
 | history | copies the log and the tree into the history | `history`, `callers` |

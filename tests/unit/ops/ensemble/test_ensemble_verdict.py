@@ -148,6 +148,8 @@ def test_the_followers_of_a_sick_leader_are_not_blamed() -> None:
         ("leader_unreachable", 3),
         ("member_cpu_slow", 3),
     ]
+    closed = [Reason("port_unreachable", f"server {sid} cannot be reached") for sid in (1, 2)]
+    assert named(member(3, behind, complaints=closed)) == [("leader_unreachable", 3)]
     replaced = member(2, {"zkd_standing_aside": 1}, "0 0 1")
     assert named(slow, replaced) == [("standing_aside", 2), ("member_cpu_slow", 2)]
     stuck = {"serving": False, "reason": Reason("connecting", "it waits for server 3")}
