@@ -336,12 +336,19 @@ class Network:
         for interface in _INTERFACES:
             self.members[sid].drop_nothing(interface)
 
-    def delay(self, sid: int, ms: float, loss: float = 0.0) -> None:
+    def delay(
+        self,
+        sid: int,
+        ms: float = 0.0,
+        loss: float = 0.0,
+        bits_per_s: float = math.inf,
+        largest: float = math.inf,
+    ) -> None:
         """From now on all frames between a member and the others come this much later, each way.
-        The share `loss` of them never comes."""
+        `relay` explains the other faults of that line."""
         far, near, port = f"far{sid}", f"near{sid}", f"port{sid}"
         self.switch.ip_batch([f"link add {far} type veth peer name {near}", f"link set {near} up"])
-        self._relay(sid, port, near, str(ms), "inf", str(loss))
+        self._relay(sid, port, near, *map(str, (ms, bits_per_s, loss, largest)))
         self.switch.ip_batch([f"link set {port} nomaster", f"link set {far} master bridge1 up"])
 
     def undelay(self, sid: int) -> None:
@@ -419,14 +426,19 @@ def _open(interface: str) -> socket.socket:
 
 
 def relay(
-    one: str, other: str, delay_s: float, bits_per_s: float = math.inf, loss: float = 0.0
+    one: str,
+    other: str,
+    delay_s: float,
+    bits_per_s: float = math.inf,
+    loss: float = 0.0,
+    largest: float = math.inf,
 ) -> None:
     """Pass Ethernet frames between two interfaces for ever, each after a delay. Print "ready".
 
     With a rate, each direction has a queue of QUEUE_S, and frames that do not fit are dropped.
-    `loss` is the share of frames that are dropped at random. The frames keep what the kernel notes
-    beside them (checksums still to be made, segments still to be cut: packet(7), PACKET_VNET_HDR),
-    so links need no change.
+    `loss` is the share of frames that are dropped at random. Frames of more than `largest` bytes
+    are always dropped. The frames keep what the kernel notes beside them (checksums still to be
+    made, segments still to be cut: packet(7), PACKET_VNET_HDR), so links need no change.
     """
     wires = [_open(one), _open(other)]
     across = {wires[0]: wires[1], wires[1]: wires[0]}
@@ -442,9 +454,10 @@ def relay(
             with contextlib.suppress(BlockingIOError):
                 while True:
                     frame = wire.recv(_FRAME_MAX)
-                    if free_at[wire] - now <= QUEUE_S and random.random() >= loss:
-                        takes_s = 8 * (len(frame) - _NOTE_BYTES) / bits_per_s
-                        free_at[wire] = max(free_at[wire], now) + takes_s
+                    size = len(frame) - _NOTE_BYTES
+                    fits = size <= largest and free_at[wire] - now <= QUEUE_S
+                    if fits and random.random() >= loss:
+                        free_at[wire] = max(free_at[wire], now) + 8 * size / bits_per_s
                         late[wire].append((free_at[wire] + delay_s, frame))
         for wire, frames in late.items():
             while frames and frames[0][0] <= now:

@@ -219,6 +219,19 @@ class Group:
             for home in self._homes:
                 (home / "cgroup.procs").write_text("0")
 
+    @contextmanager
+    def holding(self, pids: Iterable[int]) -> Iterator[None]:
+        """These running processes, and the ones that they start, belong to the group meanwhile."""
+        try:
+            for pid, folder in itertools.product(pids, self._folders):
+                (folder / "cgroup.procs").write_text(str(pid))
+            yield
+        finally:
+            for folder, home in zip(self._folders, self._homes, strict=True):
+                for held in (folder / "cgroup.procs").read_text().split():
+                    with suppress(ProcessLookupError):
+                        (home / "cgroup.procs").write_text(held)
+
     def limit(self, size: int) -> None:
         """Set the memory limit in bytes, without swap."""
         limit, swap = "memory.max", "memory.swap.max"

@@ -11,6 +11,7 @@ import tomllib
 
 from tests.compatibility.applications.table import RUNS
 from tests.faults.chaos.__main__ import TARGETS
+from tests.faults.nemesis import scenes
 from tests.faults.overload.scenes import SCENES
 from tests.harness.ensemble import ZKD
 from tests.suites import ROOT
@@ -20,9 +21,10 @@ AREAS = tomllib.loads((ROOT / "tests/mutations/areas.toml").read_text())
 
 PARTS = {
     "faults": [
-        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 101, 300)),
+        *(f"faults.nemesis --seed {seed}" for seed in (2, 18, 19, 101, 400)),
         "faults.nemesis --seed 1 --small",
         "faults.nemesis --seed 103 --cold",
+        *(f"faults.nemesis.scenes {name}" for name in scenes.SCENES),
         f"faults.simulation --sample 3000 --jobs {CORES}",
         *(f"faults.chaos --only '{one}' --rounds 10" for one in TARGETS if one != "frontend 2"),
         "faults.chaos --only stalls",

@@ -6,7 +6,8 @@ connections (`connections`)
     - A fault has ended the member's front-end, or has struck the link to its clients.
     - The member has completed no write for `election.wait`. An observer with `maxStaleness` must
       still keep a connection that only reads, for that time.
-    - The member has logged that its disk is full or stalled, or that it has loaded a snapshot.
+    - The member has logged that its disk is full or stalled, that it is late, or that it has loaded
+      a snapshot.
     - The member's role has ended, and a write without a fence was in flight: of a local session, or
       through a relay or an observer master.
 
@@ -35,7 +36,7 @@ _CLOSING_KINDS = frozenset({
     "rolling-restart", "disk-fails", "disk-full", "cut-clients", "reset-clients", "remove",
     "power-slow",
 })  # fmt: skip
-_CLOSES_ALL = re.compile(r" member\.disk_stalled | member\.synchronising by=SNAP ")
+_CLOSES_ALL = re.compile(r" member\.(disk_stalled|late) | member\.synchronising by=SNAP ")
 _ROLE_ENDS = re.compile(r" member\.(role|begins) ")
 
 

@@ -24,6 +24,7 @@ _EXPLAINED = {
     "freeze-process": _STALLED,
     "freeze": _STALLED,
     "freeze-all": _STALLED,
+    "pauses": _STALLED,
     "strand": _STALLED,
     "bypass": _STALLED,
 }

@@ -1,17 +1,19 @@
 """The faults of processes, networks, disks and clocks. Each function does one and undoes it.
 
-A function may wait for as long as it likes: the run limits the whole episode.
+A function may wait for as long as it likes: the run limits the whole episode. The faults of the
+scenes (scenes.py) last until they are canceled, and are undone then.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import math
 import re
 import shutil
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -23,6 +25,7 @@ from tests.harness.ensemble import copy_data
 from tests.harness.servers import ROOT, Server, free_port
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
+from tests.performance.bench import generator
 
 FOREVER = float("inf")
 _RESETS_EVERY_S = 0.7
@@ -30,6 +33,10 @@ _ELECTS_WITHIN_S = 3.0
 _STALL_MS = 60_000
 _FILLS_WITHIN_S = 0.4
 """The clients of a member have writes in flight after this time."""
+_FIRST_PAUSE_S, _PAUSES_GROW, _BETWEEN_PAUSES_S = 0.3, 1.33, 0.1
+"""Slowly enough for a timeout that adapts to the longest recent silence."""
+_FLOOD = ("--workload", "set", "--conns", "60", "--depth", "200", "--keys", "100")
+"""12,000 writes in flight: twelve times `globalOutstandingLimit`."""
 
 
 class NotDone(Exception):
@@ -38,6 +45,14 @@ class NotDone(Exception):
 
 class Wrong(Exception):
     """A member or an operation has done what it must not do."""
+
+
+async def _lasting(seconds: float, do: Callable[[], object], undo: Callable[[], object]) -> None:
+    await asyncio.to_thread(do)
+    try:
+        await asyncio.sleep(seconds)
+    finally:
+        await asyncio.to_thread(undo)
 
 
 # -- processes ---------------------------------------------------------------------------------
@@ -83,6 +98,47 @@ async def freeze(site: Site, fault: Fault) -> None:
     await asyncio.sleep(fault.lasts_s)
     for sid in fault.members:
         site.thaw(sid)
+
+
+async def pauses(site: Site, fault: Fault) -> None:
+    """The member runs only for moments, between pauses that grow to `amount` milliseconds."""
+    server, pause_s = site.servers[fault.members[0]], _FIRST_PAUSE_S
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(fault.lasts_s):
+            while True:
+                pids = server.all_pids() if server.running else []
+                process_tree.signal_all(pids, signal.SIGSTOP)
+                try:
+                    await asyncio.sleep(min(pause_s, fault.amount / 1000))
+                finally:
+                    process_tree.signal_all(pids, signal.SIGCONT)
+                await asyncio.sleep(_BETWEEN_PAUSES_S)
+                pause_s *= _PAUSES_GROW
+
+
+async def cpu_limit(site: Site, fault: Fault) -> None:
+    """The member gets `amount` percent of a core."""
+    pids = site.servers[fault.members[0]].all_pids()
+    with process_tree.CpuGroup(fault.amount / 100) as group, group.holding(pids):
+        await asyncio.sleep(fault.lasts_s)
+
+
+async def overload(site: Site, fault: Fault) -> None:
+    """The benchmark's generator writes as fast as it can, until this is canceled."""
+    servers = ",".join(f"{host}:{port}" for host, port in site.addresses(*fault.members))
+    flood = await asyncio.create_subprocess_exec(
+        await asyncio.to_thread(generator.build),
+        *(*_FLOOD, "--servers", servers, "--seconds", "3600"),
+        stderr=asyncio.subprocess.PIPE,
+        preexec_fn=process_tree.die_with_parent,
+    )
+    try:
+        _, complaint = await flood.communicate()
+    finally:
+        if flood.returncode is None:
+            flood.kill()
+            await flood.wait()
+    raise Wrong(f"the overload has ended early: {complaint.decode()}")
 
 
 async def vanish(site: Site, fault: Fault) -> None:
@@ -156,9 +212,8 @@ async def flapping(site: Site, fault: Fault) -> None:
 
 
 async def _cut_for(site: Site, fault: Fault, seconds: float) -> None:
-    await asyncio.to_thread(site.network.cut, fault.cuts)
-    await asyncio.sleep(seconds)
-    await asyncio.to_thread(site.network.mend, fault.cuts)
+    network = site.network
+    await _lasting(seconds, partial(network.cut, fault.cuts), partial(network.mend, fault.cuts))
 
 
 async def reset(site: Site, fault: Fault) -> None:
@@ -177,10 +232,28 @@ async def cut_clients(site: Site, fault: Fault) -> None:
 
 async def bad_line(site: Site, fault: Fault) -> None:
     (sid,) = fault.members
-    ms, loss = (fault.amount, 0.0) if fault.kind == "delay" else (0, fault.amount / 100)
-    await asyncio.to_thread(site.network.delay, sid, ms, loss)
-    await asyncio.sleep(fault.lasts_s)
-    await asyncio.to_thread(site.network.undelay, sid)
+    line = {
+        "delay": {"ms": fault.amount},
+        "loss": {"loss": fault.amount / 100},
+        "narrow": {"bits_per_s": fault.amount * 1000},
+        "large-loss": {"largest": fault.amount},
+    }[fault.kind]
+    network = site.network
+    await _lasting(
+        fault.lasts_s, partial(network.delay, sid, **line), partial(network.undelay, sid)
+    )
+
+
+async def block(site: Site, fault: Fault) -> None:
+    """A firewall drops the packets to one port of the member."""
+    place, network = site.places[fault.members[0]], site.network
+    at = place.sid, place.quorum_port if fault.kind == "block-quorum" else place.election_port
+    await _lasting(fault.lasts_s, partial(network.block, *at), partial(network.unblock, *at))
+
+
+async def lose_names(site: Site, fault: Fault) -> None:
+    """No member's name resolves. The addresses stay."""
+    await _lasting(fault.lasts_s, site.resolve, partial(site.resolve, *site.places))
 
 
 # -- disks and volumes -------------------------------------------------------------------------
@@ -195,9 +268,7 @@ async def disk_full(site: Site, fault: Fault) -> None:
 
 async def disk_slow(site: Site, fault: Fault) -> None:
     disk = site.disks[fault.members[0]]
-    await asyncio.to_thread(disk.slow, fault.amount)
-    await asyncio.sleep(fault.lasts_s)
-    await asyncio.to_thread(disk.heal)
+    await _lasting(fault.lasts_s, partial(disk.slow, fault.amount), disk.heal)
 
 
 async def disk_fails(site: Site, fault: Fault) -> None:

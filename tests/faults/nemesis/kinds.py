@@ -77,6 +77,10 @@ def _of_modes(name: str, aim: Aim, *claims: str, lasts_s: tuple[float, float] = 
     return Kind(name, aim, claims, Needs.MODES, weight=5, lasts_s=lasts_s)
 
 
+def _lasting(name: str, claim: str, *amounts: int) -> Kind:
+    return Kind(name, Aim.ONE, (claim,), Needs.MODES, amounts or (0,), weight=3, lasts_s=_LONG_S)
+
+
 _ALL = (
     Kind("kill-process", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=4),
     Kind("kill", Aim.ONE, (PROCESSES,), weight=2),
@@ -119,10 +123,17 @@ _ALL = (
     Kind("roll-back", Aim.ALL, (*_VOLUME, MEMBERSHIP), Needs.MODES, weight=30),
     Kind("power-slow", Aim.ALL, (*_VOLUME, MEMBERSHIP), Needs.MODES, weight=15, lasts_s=(1.0, 3.2)),
     Kind("bypass", Aim.ALL, (PROCESSES,), Needs.RELAYED, weight=8, lasts_s=(1.2, 2.2)),
+    _lasting("block-quorum", LINE),
+    _lasting("block-election", LINE),
+    _lasting("narrow", LINE, 100, 1000),
+    _lasting("large-loss", LINE, 1400),
+    _lasting("pauses", PROCESSES, 400, 2000),
 )
 KINDS = {kind.name: kind for kind in _ALL}
 ON_DISKS = frozenset({"disk-full", "disk-slow", "disk-fails", "power", "power-all", "power-slow"})
 """The kinds that need tests/harness/disks.py."""
+LASTING = frozenset({"block-quorum", "block-election", "narrow", "large-loss", "pauses"})
+"""The kinds that leave a member sick for long enough to be late."""
 PLANNED = frozenset({"move-leader", "rolling-restart", "change-release", "backup", "restore"})
 """Routine work. An episode that has only these kinds is quiet, and must raise no alarm."""
 NOT_FOR_APACHE = frozenset(

@@ -2,6 +2,7 @@
 require a version, reads after sync, and a client that lets its sessions expire.
 
 `ResidentLoad` adds clients that stay at one member, so that every member has each kind of session.
+`SteadyLoad` is the load of the scenes, whose clients only write, at a fixed rate.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import contextlib
 import itertools
 import time
 from collections.abc import Awaitable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.faults.chaos.client import Client, is_lost
 from tests.faults.chaos.history import Mark, Note, Op
@@ -27,6 +28,8 @@ SLEEPER = VISITORS
 RESIDENTS = 1000
 """The numbers of the residents begin here."""
 RESIDENT_RETRY_S = 0.2
+WRITES_PER_S = 10
+"""Of each client of a `SteadyLoad`."""
 LOOK_AGAIN_S = 1.0
 """A client that waits for the lock lists it this often without an event: its watch may have ended
 with its session."""
@@ -311,3 +314,36 @@ class ResidentLoad(NemesisLoad):
             if lock := await self._acquire(client, latch):
                 await client.delete(lock)
             await self._pause()
+
+
+@dataclass
+class SteadyLoad(NemesisLoad):
+    """One client begins on each member for each session timeout. A client has one write in flight,
+    and does not make up for the writes that it has missed."""
+
+    timeouts_ms: Sequence[int] = ()
+    value_bytes: int = 0
+
+    def __post_init__(self) -> None:
+        self.shape = replace(self.shape, clients=len(self.addresses) * len(self.timeouts_ms))
+        super().__post_init__()
+
+    def client(self, number: int) -> Client:
+        client = super().client(number)
+        if number < self.shape.clients:
+            client.timeout_ms = self.timeouts_ms[number // len(self.addresses)]
+        return client
+
+    def value(self, client: Client) -> str:
+        """The padding is random, so that no compression makes the packets small."""
+        return f"{super().value(client)} {self.random.randbytes(self.value_bytes // 2).hex()}"
+
+    def work(self) -> None:
+        self._workers += (asyncio.create_task(self._write(client)) for client in self.clients)
+
+    async def _write(self, client: Client) -> None:
+        due = time.monotonic() + self.random.random() / WRITES_PER_S
+        while not self.stopping:
+            await asyncio.sleep(due - time.monotonic())
+            await client.set(self.registers[client.number], self.value(client))
+            due = max(due + 1 / WRITES_PER_S, time.monotonic())

@@ -11,7 +11,7 @@ import random
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from tests.faults.nemesis.kinds import KINDS, NOT_FOR_APACHE, SHARED, Aim, Kind
+from tests.faults.nemesis.kinds import KINDS, LASTING, NOT_FOR_APACHE, SHARED, Aim, Kind
 from tests.faults.nemesis.topology import APACHE, ZKD, Topology, choose, choose_with_modes
 
 MODES_FROM = 100
@@ -20,6 +20,8 @@ ROLLBACKS_FROM = 200
 """From this seed on, volumes are also rolled back."""
 SLOW_POWER_FROM = 300
 """From this seed on, the power also fails while a disk stalls."""
+LASTING_FROM = 400
+"""From this seed on, members also get the lasting faults of the scenes."""
 EPISODES = 15
 FAULTS_AT_ONCE = (1, 1, 1, 2, 3, 4, 4, 5)
 BEGINS_S = (0.0, 1.5)
@@ -36,7 +38,8 @@ class Fault:
     begins_s: float = 0.0
     lasts_s: float = 0.0
     amount: int = 0
-    """Milliseconds of a delay or a period, percent of a loss, or seconds of a clock's jump."""
+    """Milliseconds of a delay or a period, percent of a loss or a core, seconds of a clock's jump,
+    kbit/s of a narrow line, or the bytes above which packets are lost."""
     process: str = ""
     cuts: tuple[Link, ...] = ()
 
@@ -110,6 +113,7 @@ def plan(seed: int, *, small: bool = False, cold: bool = False) -> Plan:
     topology = replace(topology, small=small, cold=cold)
     kinds = [kind for kind in KINDS.values() if kind.needs.met_by(topology)]
     first_seeds = {"roll-back": ROLLBACKS_FROM, "power-slow": SLOW_POWER_FROM}
+    first_seeds |= dict.fromkeys(LASTING, LASTING_FROM)
     kinds = [kind for kind in kinds if seed >= first_seeds.get(kind.name, 0)]
     episodes = (Episode(number, _faults(rng, topology, kinds)) for number in range(1, EPISODES + 1))
     return Plan(seed, topology, tuple(episodes))

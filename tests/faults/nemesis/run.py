@@ -78,7 +78,12 @@ def strikes(operator: Operator) -> dict[str, Strike]:
         **dict.fromkeys(("reset", "reset-clients"), faults.reset),
         "flapping": faults.flapping,
         "cut-clients": faults.cut_clients,
-        **dict.fromkeys(("delay", "loss"), faults.bad_line),
+        **dict.fromkeys(("delay", "loss", "narrow", "large-loss"), faults.bad_line),
+        **dict.fromkeys(("block-quorum", "block-election"), faults.block),
+        "lose-names": faults.lose_names,
+        "pauses": faults.pauses,
+        "cpu-limit": faults.cpu_limit,
+        "overload": faults.overload,
         "disk-full": faults.disk_full,
         "disk-slow": faults.disk_slow,
         "disk-fails": faults.disk_fails,
@@ -98,14 +103,16 @@ def strikes(operator: Operator) -> dict[str, Strike]:
     }
 
 
-def run(plan: Plan, options: Options) -> Result:
+def run(
+    plan: Plan, options: Options, player: Callable[[Plan, Options, Site], Run] | None = None
+) -> Result:
     """Play a plan. If it fails, the directories, the logs and the history go to `options.kept`."""
     began = time.monotonic()
     with folder_for("nemesis") as folder, Network(plan.topology.size) as network, network.inside():
         own_disks = bool(plan.kinds & ON_DISKS) or plan.topology.small
         site = Site(folder, plan.topology, network, own_disks=own_disks, checkout=options.sources)
         with site.equipped():
-            one = _Run(plan, options, site)
+            one = (player or Run)(plan, options, site)
             asyncio.run(one.play())
             site.end()
             result = one.judge()
@@ -126,7 +133,9 @@ class _Played:
     end_s: float = 0.0
 
 
-class _Run:
+class Run:
+    """Plays a plan on a site, and judges it. A scene has its own load and its own timing."""
+
     def __init__(self, plan: Plan, options: Options, site: Site) -> None:
         self.plan = plan
         self.options = options
@@ -222,11 +231,7 @@ class _Run:
         first_zxid = max((op.zxid for op in self.history.ops if op.answered), default=0)
         self._note(f"episode {episode.number}, leader {sids[0]}: {'; '.join(map(str, planned))}")
         try:
-            # Operations wait for the ensemble, a rolling restart once for each member.
-            limit = self._limited("the faults and operations are over", 20.0 * len(sids))
-            async with limit, asyncio.TaskGroup() as group:
-                for fault in planned:
-                    group.create_task(self._strike(fault, result))
+            await self._strike_all(planned, result)
             over = time.monotonic()
             async with self._limited("all members serve, and all clients have written"):
                 await self.site.healthy()
@@ -251,6 +256,13 @@ class _Run:
                 found += alarms.gaps(site.log_from(sid, self._log_ends[sid]))
             for text in found:
                 self._violation("alarm", f"member {sid}: {text}")
+
+    async def _strike_all(self, planned: Sequence[Fault], result: EpisodeResult) -> None:
+        # Operations wait for the ensemble, a rolling restart once for each member.
+        limit = self._limited("the faults and operations are over", 20.0 * len(self.site.places))
+        async with limit, asyncio.TaskGroup() as group:
+            for fault in planned:
+                group.create_task(self._strike(fault, result))
 
     async def _strike(self, fault: Fault, result: EpisodeResult) -> None:
         await asyncio.sleep(fault.begins_s)
@@ -345,7 +357,7 @@ class _Run:
                 )
                 found += [replace(one, text=f"member {sid}: {one.text}") for one in recorded]
         for played in self.played:
-            gap_s = verdict.longest_without_writes(history, played.begin_s, played.end_s)
+            gap_s = verdict.longest_without_writes(history.ops, played.begin_s, played.end_s)
             played.result.without_writes_s = round(gap_s, 3)
         for violation in found:
             if during := self._played_at(violation.tick):

@@ -15,6 +15,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from tests.harness.apache import Reference
 from tests.harness.async_ensemble import FLAGS, AsyncEnsemble
 from tests.harness.certificates import Authority
 from tests.harness.disks import Disk
+from tests.harness.machine import Machine
 from tests.harness.maven import cached
 from tests.harness.network import Network
 from tests.harness.releases import unpack_sources
@@ -47,6 +49,9 @@ SETTINGS = {
     "standaloneEnabled": "false",
     "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
 }
+_DEFAULT_TICKS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5"}
+_AS_USER = ("unshare", "--map-user=1000", "--map-group=1000", "--")
+"""As root, SQLite calls fchown when it opens a file, so a reader would wait for a stalled disk."""
 _APACHE_SETTINGS = {
     "preAllocSize": "1024",  # in KB; several logs of the default size would fill a disk
 }
@@ -128,7 +133,11 @@ class Site(AsyncEnsemble):
         """The members can be started meanwhile. All are killed at the end."""
         self._secure()
         self.settings |= _mode_settings(self.topology)
-        if self.topology.is_current:  # the longer transactions go to value files
+        if self.topology.names:
+            self._use_names()
+        if self.topology.defaults:
+            self.settings |= _DEFAULT_TICKS
+        elif self.topology.is_current:  # the longer transactions go to value files
             self.settings["log.values.threshold"] = "90"
         (self.folder / "log.yaml").write_text("level: debug\n")  # says why a connection was closed
         if self.topology.clocks:
@@ -159,6 +168,18 @@ class Site(AsyncEnsemble):
         self.kill(*self.servers)
         for disk in self.disks.values():
             disk.heal()
+
+    def _use_names(self) -> None:
+        """The members share one hosts file, and ask no DNS server."""
+        (etc := self.folder / "etc").mkdir()
+        (etc / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
+        self.places = {sid: replace(at, host=f"zk{sid}.test") for sid, at in self.places.items()}
+        self.resolve(*self.places)
+
+    def resolve(self, *sids: int) -> None:
+        """From now on only the names of these members resolve."""
+        names = {self.places[sid].host: [self.network.peer_host(sid)] for sid in sids}
+        Machine(self.folder, self.network.switch).name(names)
 
     def _secure(self) -> None:
         # Certificates must be valid on clocks that are days behind.
@@ -204,7 +225,10 @@ class Site(AsyncEnsemble):
         return self.kinds[sid] != APACHE
 
     def _prefix(self, sid: int) -> tuple[str, ...]:
-        return (*self.network.prefix(sid), *(self.clocks.prefix(sid) if self.clocks else ()))
+        space = self.network.members[sid]
+        machine = Machine(self.folder, space) if self.topology.names else space
+        user = _AS_USER if self.topology.defaults else ()
+        return (*machine.prefix, *user, *(self.clocks.prefix(sid) if self.clocks else ()))
 
     def _environment(self, sid: int) -> dict[str, str]:
         sources = self.sources.get(sid)

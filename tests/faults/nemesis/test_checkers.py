@@ -153,6 +153,6 @@ def test_figures_count_acknowledged_writes_only() -> None:
     ops += [replace(read, returned_s=5.0), replace(write, returned_s=6.0, err=BAD_VERSION)]
     history = History(ops=[*ops, _set(1, None)])
     assert verdict.acknowledged_writes(history) == 4
-    assert verdict.longest_without_writes(history, 0.0, 10.0) == 5.0
-    assert verdict.longest_without_writes(history, 7.0, 15.0) == 7.0
-    assert verdict.longest_without_writes(history, 9.0, 11.0) == 2.0
+    assert verdict.longest_without_writes(history.ops, 0.0, 10.0) == 5.0
+    assert verdict.longest_without_writes(history.ops, 7.0, 15.0) == 7.0
+    assert verdict.longest_without_writes(history.ops, 9.0, 11.0) == 2.0

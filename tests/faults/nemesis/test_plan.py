@@ -12,14 +12,14 @@ import pytest
 from tests.faults.nemesis import errors
 from tests.faults.nemesis.__main__ import main
 from tests.faults.nemesis.kinds import KINDS, NOT_FOR_APACHE
-from tests.faults.nemesis.plan import MODES_FROM, SLOW_POWER_FROM, Fault, plan
+from tests.faults.nemesis.plan import LASTING_FROM, MODES_FROM, Fault, plan
 from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Modes
 from tests.harness.servers import ROOT
 from tests.runner import CannotRun, CommandLine
 
 MIXED = [plan(seed) for seed in range(1, 61)]
 WITH_MODES = [plan(seed) for seed in range(MODES_FROM, MODES_FROM + 12)]
-PLANS = MIXED + WITH_MODES + [plan(SLOW_POWER_FROM + turn) for turn in range(4)]
+PLANS = MIXED + WITH_MODES + [plan(LASTING_FROM + turn) for turn in range(24)]
 EPISODES = [(one.topology, episode) for one in PLANS for episode in one.episodes]
 
 

@@ -65,6 +65,10 @@ class Topology:
     """The members have little memory and small volumes, and get large values."""
     cold: bool = False
     """Most reads of this checkout's members miss the caches."""
+    defaults: bool = False
+    """The members have the ticks of conf/three-voters.cfg, and do not run as root."""
+    names: bool = False
+    """The server lines have host names, which can be lost."""
 
     @property
     def size(self) -> int:

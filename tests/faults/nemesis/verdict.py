@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from itertools import accumulate, pairwise
@@ -122,9 +122,9 @@ def acknowledged_writes(history: History) -> int:
     return sum(op.answered and op.writes for op in history.ops)
 
 
-def longest_without_writes(history: History, begin_s: float, end_s: float) -> float:
-    """The most seconds between two values of time.monotonic() in which no client had a write
-    acknowledged."""
-    times = (op.returned_s for op in history.ops if op.answered and op.writes)
+def longest_without_writes(ops: Iterable[Op], begin_s: float, end_s: float) -> float:
+    """The most seconds between two values of time.monotonic() in which none of these operations was
+    an acknowledged write."""
+    times = (op.returned_s for op in ops if op.answered and op.writes)
     within = sorted(seconds for seconds in times if begin_s < seconds < end_s)
     return max(later - earlier for earlier, later in pairwise([begin_s, *within, end_s]))
