@@ -76,7 +76,15 @@ groups:
           action: "run zkd status on any member: it says whether the disk, the network or the CPU is the likely cause"
           runbook: docs/runbooks/slow-writes.md
       - alert: ZkdProblem
-        expr: max by (job, env, ensemble, member, code) (zkd_problem{code=~"member_silent|several_leaders|network_slow|clock_skew|unlisted_server|release_too_old|port_unreachable|name_lost|complaint|disk_limited|inodes_exhausted|task_failing|keeper_stored|quota_near_limit"}) > 0
+        # Every code that has no alert of its own, also one that a later release adds.
+        expr: |-
+          max by (job, env, ensemble, member, code) (zkd_problem{
+            code!~"audit_dropped|audit_stalled|backlog|backup_damaged|backup_failed|backup_old|certificate",
+            code!~"connections_refused|data_put_aside|disk_full|disk_full_soon|disk_low|disk_slow|diverged|files_exposed",
+            code!~"files_low|leader_flaps|leader_unreachable|login_trouble|member_cpu_slow|member_disk_slow|member_lags",
+            code!~"member_network_slow|member_not_serving|memory_low|no_leader|not_serving|process_died|process_silent",
+            code!~"requests_throttled|revocation|sequence_ceiling|sessions_expire|standing_aside|tenant_near_limit",
+            code!~"tree_damaged|tree_full|watch_storm|writes_slow|writes_wait"}) > 0
         for: 15m  # longer than the alerts that identify a cause
         labels: {severity: warning}
         annotations:
@@ -157,11 +165,14 @@ groups:
           action: "put dataLogDir on a dedicated disk; a slow disk on the leader slows all clients"
           runbook: docs/runbooks/slow-writes.md
       - alert: ZkdRequestsQueue
-        expr: avg_over_time(outstanding_requests[2m]) > 500  # half of globalOutstandingLimit
+        # 500 is half of globalOutstandingLimit.
+        expr: |-
+          avg_over_time(outstanding_requests[2m]) > 500
+          or (rate(throttled_ops[2m]) or rate(throttled_ops_total[2m])) > 0
         for: 11m
         labels: {severity: warning}
         annotations:
-          summary: "more than 500 requests are outstanding on {{ $labels.instance }}"
+          summary: "more than 500 requests are outstanding on {{ $labels.instance }}, or some are refused because they have waited too long"
           action: "clients are sending more than the ensemble can commit: check zkd_top_user_requests"
           runbook: docs/runbooks/slow-writes.md
       - alert: ZkdSyncsPending

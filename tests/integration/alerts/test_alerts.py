@@ -129,6 +129,25 @@ CASES: dict[str, tuple[Series, Series]] = {
 }
 """For each alert: series that make it fire after half an hour, and similar ones that do not."""
 ALSO = {"ZkdLatencyBurns": ["ZkdBudgetErodes"]}
+ALERTED_AS = {
+    "audit_dropped": "ZkdAuditFails",
+    "audit_stalled": "ZkdAuditFails",
+    "connections_refused": "ZkdConnectionsRefused",
+    "disk_full_soon": "ZkdDiskFullSoon",
+    "disk_slow": "ZkdDiskSlow",
+    "diverged": "ZkdDiverged",
+    "leader_flaps": "ZkdLeaderFlaps",
+    "member_not_serving": "ZkdNoLeader",
+    "process_died": "ZkdProcessesRestart",
+    "requests_throttled": "ZkdRequestsQueue",
+    "sessions_expire": "ZkdSessionsExpire",
+    "tenant_near_limit": "ZkdTenantNearLimit",
+    "tree_damaged": "ZkdTreeDamaged",
+    "tree_full": "ZkdDiskFull",
+    "watch_storm": "ZkdWatchStorm",
+    "writes_slow": "ZkdLatencyBurns",
+}
+"""The problems whose alert reads another metric, or another code."""
 
 
 def labelled(ensemble: str, series: Series) -> list[dict[str, str]]:
@@ -184,6 +203,12 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     ensembles["stalled"] = {'zkd_audit_stalled{sink="log"}': "0x55 1xN"}
     ensembles["stalled once"] = {'zkd_audit_stalled{sink="log"}': "0x59 1"}
     expected.append(("stalled", "ZkdAuditFails"))
+    for code in ("of_a_later_release", "disk_limited", "inodes_exhausted", "member_down"):
+        ensembles[code] = problem(code)[0]
+        expected.append((code, "ZkdProblem"))
+    ensembles["throttled"] = {"throttled_ops": "0+1xN"}
+    ensembles["throttled once"] = {"throttled_ops": "0x9 1xN"}
+    expected.append(("throttled", "ZkdRequestsQueue"))
     ensembles["Apache"] = {"leader_unavailable_time_count": FOUR}
     expected.append(("Apache", "ZkdLeaderFlaps"))
     promtool(tmp_path, ensembles, firing(expected))
@@ -233,7 +258,7 @@ def test_rules_use_metrics_and_buckets_that_there_are() -> None:
     known = {spec.name for spec in TABLE} | {METRIC}
     suffixes = ("", "_bucket", "_count", "_total")
     for rule in monitoring.rules():
-        text = re.sub(r'code=~?".*?"', "", rule["expr"])
+        text = re.sub(r'code[=!]~?".*?"', "", rule["expr"])
         text = re.sub(r"\w+:[\w:]+|\w+\(|\w+ \([\w, ]+\)|group_left", "", text)
         for name in re.findall(r"\b[a-z]+_\w+", text):
             assert any(name.removesuffix(suffix) in known for suffix in suffixes), name
@@ -244,8 +269,15 @@ def test_rules_use_codes_that_there_are() -> None:
     groups = tomllib.loads((ROOT / "tests/project/codes.toml").read_text())
     known = {*groups["errors"], *groups["problems"], *OF_SERVICE, "process_silent"}
     for rule in monitoring.rules():
-        for codes in re.findall(r'code=~?"(.*?)"', rule["expr"]):
+        for codes in re.findall(r'code[=!]~?"(.*?)"', rule["expr"]):
             assert set(codes.split("|")) <= known
+
+
+def test_the_general_alert_leaves_out_only_the_codes_that_have_another_alert() -> None:
+    left_out = "|".join(re.findall(r'code!~"(.*?)"', ALERTS["ZkdProblem"]["expr"]))
+    read = re.findall(r'code=~?"(.*?)"', " ".join(rule["expr"] for rule in ALERTS.values()))
+    assert set(left_out.split("|")) == {*"|".join(read).split("|"), *ALERTED_AS}
+    assert set(ALERTED_AS.values()) <= set(ALERTS)
 
 
 @pytest.mark.parametrize("name", ALERTS)

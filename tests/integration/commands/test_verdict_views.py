@@ -98,6 +98,15 @@ def test_every_view_has_the_problems_of_another_member(scene: Scene, run_zkd: Ru
             assert (status, f"Server {scene.sick_id}" in text) == (0, True), text
 
 
+def test_a_hung_admin_process_is_not_a_dead_member_if_the_leader_gives_no_report(
+    scene: Scene, run_zkd: RunZkd
+) -> None:
+    leader = scene.ensemble.servers[scene.ensemble.leader()]
+    with still(leader, "admin"), still(scene.sick, "admin"):
+        scene.all_name(run_zkd, "member_silent")
+        assert "quorum_at_risk" not in {one["code"] for one in scene.overview()["problems"]}
+
+
 def test_every_view_names_a_slow_disk(
     scene: Scene, run_zkd: RunZkd, monkeypatch: pytest.MonkeyPatch
 ) -> None:

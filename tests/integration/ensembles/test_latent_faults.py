@@ -42,6 +42,8 @@ def test_a_followers_quorum_port_that_another_program_has_is_reported(run_zkd, t
             assert not complains(1)
             ends = {sid: len(server.log.read_text()) for sid, server in members.servers.items()}
             assert_facts(until(lambda: named(2))[0], "server 1", "quorum port", port)
+            listed = json.loads(run_zkd("status", members.servers[2].hosts, "--json")[1])
+            assert {one["member"] for one in listed["problems"] if one["code"] == CODE} == {1}
         until(lambda: not any(map(complains, members.servers)))
         for sid, end in ends.items():
             assert ".refused" not in members.servers[sid].log.read_text()[end:]

@@ -35,9 +35,10 @@ from zkd.ops.reasons import reason_lists
 from zkd.telemetry.status.problems import OF_SERVICE, Problem, Symptoms, problems
 from zkd.telemetry.status.reasons import (
     LEADER_ONLY,
-    PROBLEM,
     REASON,
     WRITES_WAIT,
+    Complaint,
+    complaints_in,
     kept_in,
     missing_in,
     reasons_in,
@@ -345,6 +346,7 @@ def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
     """Return the symptoms that four-letter commands show, also on Apache ZooKeeper."""
     code, mode = status.blocker.code, status.facts.get("mode", "")
     old = releases.too_old("this server", status.facts.get("version", ""))
+    complaints = complaints_in(srvr) + ([Complaint(old.code, old.text)] if old else [])
     return Symptoms(
         answers=status.serving or status.waits,
         serving=status.serving,
@@ -353,7 +355,7 @@ def _symptoms(status: ServerStatus, srvr: str, mntr: str) -> Symptoms:
         reason=status.blocker if status.waits else Reason(code, status.error or ""),
         kept=0 if status.serving else kept_in(srvr),
         silent=missing_in(srvr) if status.serving else (),
-        complaints=[*reasons_in(srvr, PROBLEM), *filter(None, [old])] if status.serving else (),
+        complaints=complaints if status.serving else (),
         metrics=numbers_in(mntr),
         exposed_remedy=_mend_exposed(status.facts),
     )

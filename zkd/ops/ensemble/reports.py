@@ -73,6 +73,8 @@ class MemberReport:
     """Its own problems."""
     silence: Silence | None = None
     """Why it has not answered."""
+    is_connected: bool = False
+    """Whether the member that got no answer from it has an election connection to it."""
     leader_id: int | None = None
     lag: int | None = None
     """The transactions by which its zxid trails the leader's."""
@@ -98,7 +100,10 @@ def of_symptoms(sid: int | None, seen: Symptoms, *, is_asked: bool = True) -> Me
 
 def of_replies(replies: Replies) -> dict[int, MemberReport]:
     """Return the reports in the replies to `QUESTION`, by server ID."""
-    reports = {sid: MemberReport(sid, silence=silence) for sid, silence in replies.silent.items()}
+    reports = {
+        sid: MemberReport(sid, silence=silence, is_connected=sid in replies.connected)
+        for sid, silence in replies.silent.items()
+    }
     clocks = replies.clocks_ahead_ms()
     for sid, answer in replies.answers.items():
         gauges = answer.get("gauges") or {}

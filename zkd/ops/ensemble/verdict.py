@@ -18,7 +18,7 @@ from zkd.ops.ensemble.strength import strength_of
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import CRITICAL, WARNING, Problem
-from zkd.telemetry.status.reasons import LATE, STEPS
+from zkd.telemetry.status.reasons import LATE, NO_LEADER, STEPS
 
 DOWN: Final = "down"
 _OUTAGES: Final = ("no_leader", "not_serving")
@@ -86,7 +86,8 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
         return Verdict(reports, [problem for one in reports for problem in one.problems])
     voters = {line.id for line in membership.voters()}
     leader = _leader(by_id)
-    members = {sid: _completed(by_id[sid], leader, voters) for sid in sorted(by_id)}
+    running = _running(reports) if leader is not None else ()
+    members = {sid: _completed(by_id[sid], leader, voters, running) for sid in sorted(by_id)}
     leader_id = None if leader is None else leader.id
     gauges = {sid: one.gauges for sid, one in members.items()}
     compared = [
@@ -117,10 +118,21 @@ def _leader(reports: Mapping[int, MemberReport]) -> MemberReport | None:
     return max(leaders, key=lambda one: (one.id in followed, bool(one.serving)), default=None)
 
 
+def _running(reports: Sequence[MemberReport]) -> set[int | None]:
+    """Return the members that may have given no answer, but show another member that they run."""
+    problems = (problem for one in reports for problem in one.problems)
+    behind_closed_ports = {one.member for one in problems if one.code == "port_unreachable"}
+    return {one.id for one in reports if one.is_connected} | behind_closed_ports
+
+
 def _completed(
-    report: MemberReport, leader: MemberReport | None, voters: Collection[int]
+    report: MemberReport,
+    leader: MemberReport | None,
+    voters: Collection[int],
+    running: Collection[int | None],
 ) -> MemberReport:
-    """Add the lag of a member, and its role if it has not stated one."""
+    """Add the lag of a member, and its role if it has not stated one. The leader's table of lags
+    decides whether a silent voter takes part. Without it, a member in `running` may take part."""
     lags = leader.gauges.lags if leader is not None and _outage(leader) is None else {}
     lag, votes = lags.get(str(report.id)), report.id in voters
     if report is leader:
@@ -130,7 +142,7 @@ def _completed(
         return replace(report, role=role, lag=int(lag) if votes else report.lag)
     if report.role or report.serving or report.silence is None:
         return report
-    if report.silence.reason in _LOST or (votes and lags):
+    if (votes and lags) or (report.silence.reason in _LOST and report.id not in running):
         return replace(report, role=DOWN, serving=False)
     return report
 
@@ -164,8 +176,20 @@ def _own(
         if not report.is_asked and problem.code in (*_OUTAGES, "no_answer"):
             continue
         about = report.id if problem.member is None else problem.member
-        cause = _lost_quorum(members, listed) if problem.code == "no_leader" else ""
-        yield replace(problem, text=cause + problem.text, member=about, reporter=report.id)
+        text, action = problem.text, problem.action
+        if problem.code == "no_leader":
+            text = _lost_quorum(members, listed) + text
+        if problem.reason_code == NO_LEADER.code:
+            action = _lost_link(members) or action
+        yield replace(problem, text=text, action=action, member=about, reporter=report.id)
+
+
+def _lost_link(members: Mapping[int, MemberReport]) -> str:
+    """Return the action for a member without a leader, if the others have a leader that serves."""
+    leader = _leader(members)
+    if leader is None or _outage(leader) is not None:
+        return ""
+    return f"The others follow server {leader.id}: check the network between the two servers."
 
 
 def _lost_quorum(members: Mapping[int, MemberReport], listed: Membership) -> str:
@@ -254,8 +278,9 @@ def _of_member(sid: int, members: Mapping[int, MemberReport]) -> Iterator[Proble
         return
     silence, outage = report.silence, _outage(report)
     if report.role == DOWN:
-        text, action = f"{name} is not responding.", "Start it, or replace its machine."
-        yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
+        text = f"{name} is not responding."
+        action = "Run `zkd status` on its host: it has stopped, hangs, or is cut off from this one."
+        yield Problem(WARNING, "member_down", text, action, "quorum-loss", *where)
     elif silence is not None and silence.reason in (*_LOST, "error") and _can_ask(asked):
         text = f"{name} does not answer: {silence.text}."
         action = "Check whether it hangs, and the network to it."
@@ -267,9 +292,11 @@ def _of_member(sid: int, members: Mapping[int, MemberReport]) -> Iterator[Proble
     code, reason = outage.reason_code, report.reason.text
     text = f"{name} is not serving clients" + (f": {reason}." if reason else ".")
     action = "Wait while it makes progress." if code in STEPS else "Check its log."
-    action, runbook = (
-        (outage.action, outage.runbook) if code == LATE.code else (action, "slow-start")
-    )
+    runbook: str | None = "slow-start"
+    if code == LATE.code:
+        action, runbook = outage.action, outage.runbook
+    elif code == NO_LEADER.code:
+        action, runbook = _lost_link(members) or action, outage.runbook
     yield Problem(WARNING, "member_not_serving", text, action, runbook, *where, code)
 
 

@@ -14,7 +14,7 @@ between members", has the bytes, the limits and the kinds of silence.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -44,6 +44,8 @@ class Replies:
     answers: dict[int, Any] = field(default_factory=dict)
     """By server ID, in ascending order."""
     silent: dict[int, Silence] = field(default_factory=dict)
+    connected: frozenset[int] = frozenset()
+    """The silent members to which the server on this machine has an election connection."""
 
     def silent_json(self) -> list[dict[str, Any]]:
         """The value of the JSON field `silent_members`."""
@@ -123,7 +125,7 @@ def checked(replies: Replies, topic: str, arguments: Any) -> Replies:
             silent[sid] = _invalid(fault)
         else:
             answers[sid] = answer
-    return Replies(replies.own_id, answers, dict(sorted(silent.items())))
+    return replace(replies, answers=answers, silent=dict(sorted(silent.items())))
 
 
 def _wait(sockets: Path, launches: dict[str, int], query: AskMembers) -> dict[str, Reply]:
@@ -154,7 +156,8 @@ def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Repl
     for sid, result in sorted(results.items()):
         if query.only is None or sid in query.only:
             (replies.silent if isinstance(result, Silence) else replies.answers)[sid] = result
-    return replies
+    connected = frozenset((peer or {}).get("connected", ()))
+    return replace(replies, connected=connected.intersection(replies.silent))
 
 
 def _read(body: bytes) -> Any:

@@ -94,7 +94,7 @@ class Standing:
             "serving": None,
             "problems": [],
         }
-        return Replies(own_id, {own_id: own} | replies.answers, replies.silent)
+        return replace(replies, own_id=own_id, answers={own_id: own} | replies.answers)
 
     def _ask_peer(self, query: AskMembers) -> Reply | None:
         return self._queries.wait(query, ["peer"]).by_name.get("peer")

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NotRequired, Self, TypedDict
 
 from zkd.base.errors import Reason
-from zkd.telemetry.status.reasons import REFUSING
+from zkd.telemetry.status.reasons import REFUSING, Complaint
 
 DEFAULT_TRACE_MASK: Final = 306
 """Requests, server packets, sessions and warnings, as `ZooTrace` has it."""
@@ -203,22 +203,23 @@ class Gathered:
         return [frontend for frontend in self.frontends if frontend is not None]
 
     @property
-    def complaints(self) -> list[Reason]:
+    def complaints(self) -> list[Complaint]:
         """The problems that must be visible without the metrics; `srvr` has a line for each."""
         found = []
         if any(frontend.get("reload_refused") for frontend in self.answered):
             text = "the last reload was refused: see reload.refused in the log"
-            found.append(Reason("reload_refused", text))
+            found.append(Complaint("reload_refused", text))
         if self.peer is not None and (member := self.peer.get("full_member")) is not None:
             who = "this server" if self.peer["mode"] == "standalone" else f"server {member}"
-            found.append(Reason("tree_full", f"the tree has no room to grow on the disk of {who}"))
+            text = f"the tree has no room to grow on the disk of {who}"
+            found.append(Complaint("tree_full", text))
         if self.peer is not None and (unlisted := self.peer.get("unlisted")):
             more = f" and {len(unlisted) - 1} more" if unlisted[1:] else ""
             text = f"the tree is replicated to a server that is not a member: {unlisted[0]}{more}"
-            found.append(Reason("unlisted_server", text))
+            found.append(Complaint("unlisted_server", text))
         if self.peer is not None:
-            found += (Reason("release_too_old", text) for text in self.peer.get("too_old", ()))
-            found += (Reason(*latent) for latent in self.peer.get("latent", ()))
+            found += (Complaint("release_too_old", text) for text in self.peer.get("too_old", ()))
+            found += (Complaint(*latent) for latent in self.peer.get("latent", ()))
         return found
 
     @property

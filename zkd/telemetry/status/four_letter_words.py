@@ -42,7 +42,6 @@ from zkd.telemetry.status.reasons import (
     KEPT,
     MISSING,
     PEER_SILENT,
-    PROBLEM,
     REASON,
     WRITES_WAIT,
     as_lines,
@@ -192,7 +191,7 @@ def _writes(gathered: Gathered) -> list[str]:
 
 def _server(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     lines = [*_version_lines(peer), *_statistics(gathered, peer), *_writes(gathered)]
-    return lines + [line for reason in gathered.complaints for line in as_lines(PROBLEM, reason)]
+    return lines + [line for complaint in gathered.complaints for line in complaint.lines()]
 
 
 def _stat(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:

@@ -8,7 +8,6 @@ rules of conf/ that look at a longer time.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from math import inf
@@ -19,7 +18,7 @@ from zkd.base.errors import NO_REASON, Reason
 from zkd.base.releases import UPGRADE_NEXT
 from zkd.base.units import duration, size
 from zkd.telemetry.status.contacts import contacts_in
-from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, OWN_FAILURES, STALE, STEPS
+from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, OWN_FAILURES, STALE, STEPS, Complaint
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.events import TimelineEvent
@@ -70,7 +69,7 @@ _LATENT: Final = {
     "Otherwise the next election can fail.",
     "name_lost": "Restore the name in DNS or the hosts file before a server restarts.",
 }
-"""The remedies for the faults that a member finds at a voter. Their texts begin with `server N`."""
+"""The remedies for the faults that a member finds at a voter."""
 _LEADERLESS: Final = ("looking", "read-only")
 _PAGES: Final = {
     "tree_damaged": "repair.md",
@@ -142,7 +141,7 @@ class Symptoms:
     uptime_ms: float | None = None
     silent: Sequence[str] = ()
     """The names of the processes that did not answer."""
-    complaints: Sequence[Reason] = ()
+    complaints: Sequence[Complaint] = ()
     """The problems that the server itself states in `srvr`."""
     metrics: Mapping[str, Any] = field(default_factory=dict)
     """A merged dump of the metrics, or the numbers of `mntr` by their names without `zk_`."""
@@ -216,21 +215,20 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         text = "This server was too slow as the leader, and is no candidate for a few minutes."
         action = "Check its disk, its network and its CPU; see `leader.stood_aside` in its log."
         yield Problem(WARNING, "standing_aside", text, action, "slow-writes")
-    for code, complaint in seen.complaints:
+    for code, complaint, member in seen.complaints:
+        sentence = complaint[:1].upper() + complaint[1:]
         if code == "tree_full":
-            text = f"{complaint.capitalize()}, so adding data fails."
+            text = f"{sentence}, so adding data fails."
             yield Problem(
                 CRITICAL, "tree_full", text, "Delete znodes, or add disk space.", "disk-full"
             )
         elif code == "unlisted_server":
             action = "Add that server, or stop it. TLS or SASL between servers keeps strangers out."
-            yield Problem(WARNING, "unlisted_server", f"{complaint.capitalize()}.", action, None)
-        elif code in _LATENT and (about := re.match(r"server (\d{1,19}) ", complaint)):
-            text = f"S{complaint[1:]}."
-            yield Problem(WARNING, code, text, _LATENT[code], None, int(about[1]))
+            yield Problem(WARNING, "unlisted_server", f"{sentence}.", action, None)
+        elif code in _LATENT:
+            yield Problem(WARNING, code, f"{sentence}.", _LATENT[code], None, member)
         elif code == "release_too_old":
-            text = f"{complaint.capitalize()}."
-            yield Problem(WARNING, "release_too_old", text, UPGRADE_NEXT, None)
+            yield Problem(WARNING, "release_too_old", f"{sentence}.", UPGRADE_NEXT, None)
         else:
             text = f"The server reports that {complaint}."
             yield Problem(

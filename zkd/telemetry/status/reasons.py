@@ -7,7 +7,7 @@ label, and the code in the next line. docs/admin.md lists the codes.
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkd.base.errors import Reason
 
@@ -18,6 +18,8 @@ WRITES_WAIT: Final = "Writes wait: "
 PROBLEM: Final = "Problem: "
 """The label of any other problem that must be visible without the metrics."""
 CODE: Final = "Code: "
+MEMBER: Final = "Member: "
+"""The label of the server ID that a problem is about."""
 KEPT: Final = "Clients that still read: "
 """The label of the number of clients that a server without a leader still answers."""
 MISSING: Final = "Missing process: "
@@ -44,6 +46,20 @@ OWN_FAILURES: Final = frozenset(
 """The codes of failures that a quorum of other servers does not end."""
 
 
+class Complaint(NamedTuple):
+    """A problem that a serving server states in `srvr`."""
+
+    code: str
+    text: str
+    member: int | None = None
+    """The voter at which the server has found the problem."""
+
+    def lines(self) -> list[str]:
+        """Return its lines of `srvr`."""
+        about = [] if self.member is None else [f"{MEMBER}{self.member}"]
+        return [*as_lines(PROBLEM, Reason(self.code, self.text)), *about]
+
+
 def as_lines(label: str, reason: Reason) -> list[str]:
     """Return the lines of `srvr` for a reason; none for NO_REASON."""
     return [f"{label}{reason.text}", f"{CODE}{reason.code}"] if reason.text else []
@@ -53,6 +69,13 @@ def reasons_in(srvr: str, label: str) -> list[Reason]:
     """Return the reasons with this label in an answer to `srvr`."""
     found = re.finditer(rf"^{label}(.*)(?:\n{CODE}(.*))?", srvr, re.MULTILINE)
     return [Reason(match[2] or "", match[1]) for match in found]
+
+
+def complaints_in(srvr: str) -> list[Complaint]:
+    """Return the complaints in an answer to `srvr`."""
+    lines = rf"^{PROBLEM}(.*)(?:\n{CODE}(.*))?(?:\n{MEMBER}(\d{{1,19}})$)?"
+    found = re.findall(lines, srvr, re.MULTILINE)
+    return [Complaint(code, text, int(sid) if sid else None) for text, code, sid in found]
 
 
 def kept_in(srvr: str) -> int:

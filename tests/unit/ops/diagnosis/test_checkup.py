@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.harness.words import SRVR, answering
-from zkd.base.errors import Reason
 from zkd.ops.backup.status import BACKUP, record_failure
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.target import Target
@@ -17,6 +16,7 @@ from zkd.ops.diagnosis.readings import Reading, ServerReader
 from zkd.ops.local.symptoms import read_symptoms
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.problems import Symptoms, problems
+from zkd.telemetry.status.reasons import Complaint
 
 
 def status_with(local: Symptoms, srvr: str, monkeypatch: pytest.MonkeyPatch) -> ServerStatus:
@@ -42,7 +42,7 @@ def test_the_client_port_alone_states_the_service(monkeypatch: pytest.MonkeyPatc
         role="read-only",
         disk_full=True,
         silent=["admin"],
-        complaints=[Reason("tree_full", "why")],
+        complaints=[Complaint("tree_full", "why")],
         metrics={"zkd_backup_failed": 1},
     )
     status = status_with(local, SRVR.replace("standalone", "read-only"), monkeypatch)

@@ -10,7 +10,6 @@ import pytest
 from rich.cells import cell_len
 
 from zkd import config as configuration
-from zkd.base.errors import Reason
 from zkd.cli.top import screen
 from zkd.ops.diagnosis.figures import Members, figures_of
 from zkd.ops.diagnosis.readings import Reading
@@ -20,6 +19,7 @@ from zkd.telemetry.metrics.instruments import Histogram
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.metrics.top_keys import TopKeys
 from zkd.telemetry.status.problems import Symptoms
+from zkd.telemetry.status.reasons import Complaint
 from zkd.telemetry.status.top import SessionCost, top_lists
 
 WRITES = "zkd_write_latency_seconds"
@@ -60,7 +60,7 @@ def test_what_is_busy_now_comes_before_what_was_busy() -> None:
 def test_the_screen_fits_and_names_stay_text(width: int, height: int) -> None:
     names = {f"/\x1b[2J[red]\n{'語' * 200}{n}": 5.0 for n in range(30)}
     now = reading(1, [0.1])
-    now.symptoms = Symptoms(complaints=[Reason("", "\x1b[2J" * 50)] * 5)
+    now.symptoms = Symptoms(complaints=[Complaint("", "\x1b[2J" * 50)] * 5)
     kinds = "path_cost", "path_reads", "user_requests"
     now.top = top_lists([{f"zkd_top_{kind}_rate": names for kind in kinds}])
     lines = screen(figures_of("zk", now, now, Members(), 0), width, height, live=True).plain.split(

@@ -16,7 +16,7 @@ from zkd.ops.local.members import Replies, Silence
 from zkd.server.admin.standing import samples_of
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status.problems import Problem, Symptoms
-from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, NO_LEADER, PEER_SILENT
+from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, NO_LEADER, PEER_SILENT, Complaint
 
 THREE = parse_membership("\n".join(f"server.{sid}=zk{sid}:2888:3888" for sid in (1, 2, 3)))
 TIMEOUT = Silence("timeout", "it has stopped responding")
@@ -85,6 +85,41 @@ def test_a_member_that_does_not_answer_is_a_problem() -> None:
     assert named(MemberReport(3, silence=TIMEOUT)) == [("member_silent", 3)], "the others follow it"
 
 
+@pytest.mark.parametrize("reason", ["unreachable", "timeout"])
+@pytest.mark.parametrize("of_leader", ["answer", "apache", "unreachable"])
+def test_without_the_leaders_table_a_member_that_runs_is_not_down(
+    reason: Any, of_leader: Any
+) -> None:
+    def of_2(own: MemberReport, *connected: int) -> list[str]:
+        answers = {3: {"role": "leader", "serving": True, "problems": []}}  # as 1.3.0 answers
+        silent = {2: Silence(reason, "why")}
+        if of_leader != "answer":
+            answers, silent[3] = {}, Silence(of_leader, "why")
+        replies = Replies(1, answers, silent, frozenset(connected))
+        return [code for code, sid in named(own, *of_replies(replies).values()) if sid != 3]
+
+    assert of_2(member(1)) == ["quorum_at_risk", "member_down"]
+    assert of_2(member(1), 2) == ["member_silent"]
+    closed = member(1, complaints=[Complaint("port_unreachable", "why", 2)])
+    assert of_2(closed) == ["port_unreachable", "member_silent"]
+
+
+def test_a_connection_outweighs_only_a_table_that_cannot_have_the_member() -> None:
+    frozen = MemberReport(2, silence=TIMEOUT, is_connected=True)
+    assert ("member_down", 2) in named(frozen, member(3, {"zkd_follower_lag_txns": {"1": 0}}))
+    assert ("member_down", 2) in named(member(1, **LOOKING), frozen, replace(frozen, id=3))
+    assert named(replace(frozen, id=4)) == [("member_silent", 4)], "another member may feed it"
+
+
+@pytest.mark.parametrize("is_asked", [False, True])
+def test_a_member_without_the_serving_leader_is_referred_to_their_link(is_asked: bool) -> None:
+    cut_off = replace(member(1, **LOOKING), is_asked=is_asked)
+    dropped = member(3, {"zkd_follower_lag_txns": {"2": 0}})
+    (found,) = verdict(cut_off, dropped).of(1)
+    assert found.runbook == "quorum-loss"
+    assert_facts(found.action, "network", "server 3")
+
+
 def test_apache_zookeeper_is_unknown_while_the_leader_has_it() -> None:
     apache = MemberReport(2, silence=Silence("apache", ""))
     assert (named(apache), verdict(apache).unknown) == ([], [2])
@@ -148,7 +183,7 @@ def test_the_followers_of_a_sick_leader_are_not_blamed() -> None:
         ("leader_unreachable", 3),
         ("member_cpu_slow", 3),
     ]
-    closed = [Reason("port_unreachable", f"server {sid} cannot be reached") for sid in (1, 2)]
+    closed = [Complaint("port_unreachable", "it cannot be reached", sid) for sid in (1, 2)]
     assert named(member(3, behind, complaints=closed)) == [("leader_unreachable", 3)]
     replaced = member(2, {"zkd_standing_aside": 1}, "0 0 1")
     assert named(slow, replaced) == [("standing_aside", 2), ("member_cpu_slow", 2)]

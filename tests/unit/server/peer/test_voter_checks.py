@@ -154,6 +154,7 @@ def test_a_blocked_port_is_reported_until_it_is_open(
             both.rules = {getattr(both, kind): rule for kind in kinds}
             await until_async(lambda: both.codes() == ["port_unreachable"] * len(kinds))
             for kind, problem in zip(kinds, both.one.checks.problems(), strict=True):
+                assert problem.member == 2
                 assert_facts(problem.text, "server 2", f"{kind} port", f"zk2:{getattr(both, kind)}")
             both.rules = {}
             await until_async(lambda: not both.codes())
@@ -222,7 +223,7 @@ def test_a_lost_name_is_reported_even_of_a_member_that_is_never_probed(pair: Any
             both.names = {}
             for member in (both.one, both.two):
                 (problem,) = await until_async(member.checks.problems)
-                assert problem.code == "name_lost"
+                assert (problem.code, problem.member) == ("name_lost", 2)
                 assert_facts(problem.text, "server 2", "zk2", "127.0.0.1")
             both.names = {"zk2": "127.0.0.1"}
             await until_async(lambda: not both.codes())

@@ -17,7 +17,7 @@ from zkd.telemetry.status import problems as rules
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.problems import Symptoms, problems
-from zkd.telemetry.status.reasons import DISK_FULL, LATE, LEADER_ONLY, STALE
+from zkd.telemetry.status.reasons import DISK_FULL, LATE, LEADER_ONLY, STALE, Complaint
 
 ROOT = Path(__file__).parents[4]
 RATES = {code: limit for _, limit, code, *_ in rules.RATE_LIMITS}
@@ -104,8 +104,8 @@ def test_problems_come_worst_first() -> None:
         ({"reason": STALE._replace(text="why")}, "not_serving"),
         ({"reason": LATE, "serving": False}, "not_serving"),
         ({"reason": DISK_FULL, "disk_full": True}, "disk_full"),
-        ({"complaints": [Reason("tree_full", "why")]}, "tree_full"),
-        ({"complaints": [Reason("reload_refused", "why")]}, "complaint"),
+        ({"complaints": [Complaint("tree_full", "why")]}, "tree_full"),
+        ({"complaints": [Complaint("reload_refused", "why")]}, "complaint"),
     ],
 )
 def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) -> None:
@@ -114,9 +114,9 @@ def test_a_server_that_takes_no_writes_has_one_problem(fields: dict, code: str) 
 
 @pytest.mark.parametrize("code", ["port_unreachable", "name_lost"])
 def test_a_latent_fault_is_about_the_member_that_has_it(code: str) -> None:
-    (problem,) = problems(Symptoms(complaints=[Reason(code, "server 12 has it at zk12:2888")]))
+    (problem,) = problems(Symptoms(complaints=[Complaint(code, "it is at ZK:2888", 12)]))
     assert (problem.code, problem.member) == (code, 12)
-    assert "zk12:2888" in problem.text
+    assert "ZK:2888" in problem.text
 
 
 @pytest.mark.parametrize(
@@ -223,7 +223,7 @@ def test_a_small_volume_is_judged_by_its_size(
 
 @pytest.mark.parametrize("role", ["looking", "follower"])
 def test_a_problem_has_the_code_of_the_servers_reason(role: str) -> None:
-    reason, refused = Reason("join_failed", "WHY"), Reason("reload_refused", "")
+    reason, refused = Reason("join_failed", "WHY"), Complaint("reload_refused", "")
     found = problems(Symptoms(serving=False, role=role, reason=reason, complaints=[refused]))
     assert [problem.code for problem in found] == ["not_serving", "complaint"]
     assert [problem.as_reason().code for problem in found] == ["join_failed", "reload_refused"]

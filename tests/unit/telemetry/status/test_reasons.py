@@ -3,16 +3,19 @@
 import pytest
 
 from zkd import config
-from zkd.base.errors import Reason
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.four_letter_words import render
-from zkd.telemetry.status.reasons import PROBLEM, REASON, as_lines, kept_in, reasons_in
+from zkd.telemetry.status.reasons import REASON, Complaint, complaints_in, kept_in, reasons_in
 
 
 def test_the_code_counts_and_not_the_sentence():
-    reasons = [Reason("reload_refused", "the disk is full"), Reason("tree_full", "anything")]
-    srvr = "\n".join(line for reason in reasons for line in as_lines(PROBLEM, reason))
-    assert reasons_in(srvr, PROBLEM) == reasons
+    complaints = [
+        Complaint("reload_refused", "the disk is full"),
+        Complaint("name_lost", "server 7 is not meant", 0),
+        Complaint("tree_full", "anything"),
+    ]
+    srvr = "\n".join(line for one in complaints for line in one.lines())
+    assert complaints_in(srvr) == complaints
     assert reasons_in(srvr, REASON) == []
 
 

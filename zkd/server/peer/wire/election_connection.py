@@ -437,8 +437,12 @@ class ElectionConnection(asyncio.Protocol):
 
     def _check_delivery(self) -> None:
         peer = self.peer
-        if peer is not None and peer.connection is self and is_retransmitting(self._socket()):
+        if peer is not None and peer.connection is self and self.is_stalled():
             self._events.stalled(peer)
+
+    def is_stalled(self) -> bool:
+        """Return whether the other machine fails to acknowledge what was sent."""
+        return is_retransmitting(self._socket())
 
     def _socket(self) -> socket.socket | None:
         transport = self._transport

@@ -177,6 +177,11 @@ class ElectionNet:
     def connected(self) -> frozenset[int]:
         return frozenset(sid for sid, peer in self._peers.items() if peer.connection)
 
+    def is_alive(self, sid: int) -> bool:
+        """Return whether server `sid` has a connection that shows no sign of a dead machine."""
+        peer = self._peers.get(sid)
+        return bool(peer and peer.connection and not peer.connection.is_stalled())
+
     def connected_at(self, sid: int) -> float:
         """Return the loop time at which the connection to server `sid` began; 0 without one."""
         peer = self._peers.get(sid)

@@ -85,6 +85,7 @@ class LearnerListener:
         """The connections of admitted learners."""
         self._entering: set[Link] = set()
         self._learners: dict[int, _Learner] = {}
+        """Only the IDs with an open connection, because anybody can claim any ID."""
         self._acceptor: sockets.Acceptor | None = None
         self._tasks = sockets.Tasks(loop)
 
@@ -158,8 +159,9 @@ class LearnerListener:
         if sid is None or not 0 <= sid < ANONYMOUS:  # several observers may have no ID
             self._welcome(link, packets)
             return
-        learner = self._learners.setdefault(sid, _Learner())
-        old, learner.link = learner.link, link
+        learner = self._learners.get(sid) or _Learner()
+        old = learner.link
+        self._keep(sid, learner, link)
         now = self.loop.time()
         stood_s = now - learner.since if old is not None and _host(old) != _host(link) else 0.0
         learner.since = now
@@ -167,13 +169,24 @@ class LearnerListener:
             self._welcome(link, packets)
             return
         link.pause_reading()
-        self._tasks.spawn(self._examine(sid, old, link, packets))
+        self._tasks.spawn(self._examine(sid, learner, old, link, packets))
 
-    async def _examine(self, sid: int, old: Link, link: Link, packets: list[Packet]) -> None:
+    def _keep(self, sid: int, learner: _Learner, link: Link) -> None:
+        """Make `link` the current connection of server ID `sid`, until it ends or is replaced."""
+        self._learners[sid], learner.link = learner, link
+        link.ended.add_done_callback(lambda _: self._forget(sid, link))
+
+    def _forget(self, sid: int, link: Link) -> None:
+        if sid in self._learners and self._learners[sid].link is link:
+            del self._learners[sid]
+
+    async def _examine(
+        self, sid: int, learner: _Learner, old: Link, link: Link, packets: list[Packet]
+    ) -> None:
         """Choose between two connections that claim server ID `sid`. Admit the new `link`, unless
         `old` is alive and is the only one of the two that comes from the ID's configured host."""
         if await old.works(ANSWER_S) and not old.closed:
-            learner, addresses = self._learners[sid], self.addresses(sid)
+            addresses = self.addresses(sid)
             fits = [await fit((_host(candidate), 0), addresses) for candidate in (old, link)]
             stays, goes = (old, link) if fits[0] > fits[1] else (link, old)
             if learner.replacements.due(self.loop.time()):
@@ -181,7 +194,7 @@ class LearnerListener:
                     "learner.duplicate_id", per=sid, sid=sid, kept=stays.where, refused=goes.where
                 )
             if stays is old:
-                learner.link = old
+                self._keep(sid, learner, old)
                 link.abort("another server has the same server ID")
                 return
         if not link.closed:

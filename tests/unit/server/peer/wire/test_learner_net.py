@@ -541,3 +541,25 @@ def test_a_learner_that_comes_again_is_not_doubted(
 
     on_loop(work())
     assert "duplicate" not in capfd.readouterr().err
+
+
+def test_the_port_keeps_nothing_of_a_server_id_whose_connection_has_ended(on_loop: OnLoop) -> None:
+    """A voter's port stays open for the life of the process, and anybody can claim any ID."""
+
+    async def work() -> None:
+        events = Events()
+        listener = LearnerListener(asyncio.get_running_loop(), LinkSettings(), events)
+        await listener.start([(LOCAL, free_port())])
+        (staying,) = await learners(listener, LOCAL)
+        for sid in range(100, 110):
+            raw = Raw(*await asyncio.open_connection(*listener.listening[0]))
+            raw.writer.write(encode(Kind.FOLLOWER_INFO, 0, LearnerInfo(sid).encode()))
+            await until(lambda: len(listener.links) == 2)
+            await raw.close()
+            await until(lambda: len(listener.links) == 1)
+        await until(lambda: list(listener._learners) == [1])
+        await staying.close()
+        await until(lambda: not listener._learners)
+        await listener.close("the test is over")
+
+    on_loop(work())

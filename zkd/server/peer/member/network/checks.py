@@ -12,7 +12,6 @@ from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from zkd.base.attempts import public
-from zkd.base.errors import Reason
 from zkd.base.system import lookups
 from zkd.base.system.network import SocketAddress, show
 from zkd.config import Config
@@ -21,6 +20,7 @@ from zkd.config.servers import PeerAddress
 from zkd.server.peer.wire import probes
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.sockets import Address, Tasks, log
+from zkd.telemetry.status.reasons import Complaint
 
 EVERY_S: Final = 5.0
 """The interval of the checks. With the confirmation, a fault is reported within 11 s."""
@@ -30,7 +30,7 @@ request for a connection after 1 s."""
 FAILURES: Final = 3
 """The failed checks in a row that confirm a fault. Fewer occur at a restart or a lost packet."""
 
-_Faults = dict[str, Reason]
+_Faults = dict[str, Complaint]
 """What has failed in one check of a member, by the name or the kind of port."""
 
 
@@ -67,8 +67,8 @@ class VoterChecks:
         for sid in wanted - self._watches.keys():
             self._watches[sid] = self._tasks.spawn(self._watch(sid))
 
-    def problems(self) -> list[Reason]:
-        """Return the confirmed faults. Each text begins with `server N`."""
+    def problems(self) -> list[Complaint]:
+        """Return the confirmed faults."""
         return [one for _, faults in sorted(self._confirmed.items()) for one in faults.values()]
 
     async def _watch(self, sid: int) -> None:
@@ -117,7 +117,7 @@ class VoterChecks:
                     f"server {sid} has the name {host}, which no longer resolves ({error}); "
                     f"this server keeps using {places[0].host}"
                 )
-                faults[host] = Reason("name_lost", text)
+                faults[host] = Complaint("name_lost", text, sid)
         return faults
 
     # -- ports ---------------------------------------------------------------------------------
@@ -147,7 +147,7 @@ class VoterChecks:
                     f"server {sid} runs, but this server cannot reach its {kind} {where} "
                     f"({why.removeprefix(f'{where}: ')})"
                 )
-                faults[kind] = Reason("port_unreachable", text)
+                faults[kind] = Complaint("port_unreachable", text, sid)
         return faults, process is not None
 
 

@@ -66,7 +66,9 @@ class MemberQuestions:
 
         def reply_if_complete() -> None:
             if len(bodies) == len(asked):
-                self._bus.reply(message, {"server_id": self._config.my_id, "bodies": bodies})
+                connected = list(filter(self._port.is_alive, asked))
+                reply = {"server_id": self._config.my_id, "bodies": bodies, "connected": connected}
+                self._bus.reply(message, reply)
 
         def take(sid: int, body: bytes) -> None:
             bodies[sid] = body

@@ -322,7 +322,7 @@ class MemberStatus:
         if too_old := self._releases.too_old():
             answer["too_old"] = too_old
         if latent := self._network.checks.problems():
-            answer["latent"] = [[reason.code, reason.text] for reason in latent]
+            answer["latent"] = [list(complaint) for complaint in latent]
         if service.leads:
             answer["proposal_sizes"] = self._metrics.proposal_sizes
         elif core.server_state is ServerState.OBSERVING:
