@@ -370,7 +370,8 @@ class OwnSettings:
         "watchdog.timeout",
         kinds.MS,
         20_000,
-        "Time after which an unresponsive server process is killed and restarted.",
+        "Time after which an unresponsive server process is killed and restarted. The storage "
+        "process gets three times as long.",
         minimum=1000,
     )
     auth_timeout: int = own(

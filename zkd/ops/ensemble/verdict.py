@@ -102,7 +102,7 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
     ]
     if leader is not None and any(problem.member in (leader_id, None) for problem in compared):
         found = [one for one in found if not _is_due_to(leader, one)]
-    if _has_replaced_leader(found):  # the median of a minute still has that leader's writes
+    if _has_replaced_leader(found):  # the samples may still have that leader's writes
         found = [one for one in found if one.code != "writes_slow"]
     return Verdict(list(members.values()), sorted(found, key=lambda one: one.severity != CRITICAL))
 

@@ -10,6 +10,7 @@ from zkd.base.bus.queries import MoveLeader, Query, Reply, Statistics
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.ops.local.processes import ask
+from zkd.telemetry.status.reasons import Complaint
 
 LOOK_S: Final = 0.02
 
@@ -74,12 +75,20 @@ def _wait(server: Config, to: int, until: float) -> None:
                     str(server.data_dir),
                     f"run `zkd status` on server {to}, and check that its quorum port is reachable",
                 )
-            raise OperatorError(
-                f"the leader is server {leads}, not {to}"
-                if leads is not None
-                else "there is no leader",
-                str(server.data_dir),
-                "see leader.move_refused in the leader's log; an Apache ZooKeeper leader cannot "
-                "transfer leadership",
-            )
+            raise _not_moved(server, to, answer)
         time.sleep(LOOK_S)
+
+
+def _not_moved(server: Config, to: int, answer: Reply) -> OperatorError:
+    """Return the error for a move without effect. Only the leader learns of a refusal, but this
+    member may have found a fault at server `to` itself."""
+    leads = answer.get("leader_id")
+    what = "there is no leader" if leads is None else f"the leader is server {leads}, not {to}"
+    latent = (Complaint(*row) for row in answer.get("latent", ()))
+    if faults := "; ".join(one.text for one in latent if one.member == to):
+        return OperatorError(f"{what}: {faults}", str(server.data_dir), "correct that, and repeat")
+    mend = (
+        "see leader.move_refused in the leader's log; an Apache ZooKeeper leader cannot transfer "
+        "leadership"
+    )
+    return OperatorError(what, str(server.data_dir), mend)

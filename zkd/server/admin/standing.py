@@ -20,7 +20,7 @@ from zkd.ops.ensemble.verdict import Verdict, judge
 from zkd.ops.local.members import Replies, ask_others
 from zkd.ops.local.symptoms import read_symptoms
 from zkd.plugins.api import MetricFamily
-from zkd.server.admin.console.cached import Cached, Refreshed
+from zkd.server.admin.console.cached import STALE_S, Cached, Refreshed
 from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import merge
@@ -30,6 +30,8 @@ from zkd.telemetry.status.problems import Symptoms
 
 OWN_EVERY_S: Final = 1.0
 OTHERS_EVERY_S: Final = 2.0
+SCRAPE_STALE_S: Final = 20.0
+"""Covers Prometheus's usual interval of 15 s, so that a slow member does not delay scrapes."""
 ENDED_FOR_S: Final = 300.0
 """How long a problem that has ended is exported as 0, because StatsD keeps a gauge's last value."""
 METRIC: Final = "zkd_problem"
@@ -54,9 +56,9 @@ class Standing:
         """Return the answers of this server's processes, and their symptoms without secrets."""
         return self._own.get(OWN_EVERY_S)
 
-    def others(self) -> Replies:
+    def others(self, stale_s: float = STALE_S) -> Replies:
         """Return the other members' replies to `QUESTION`, and this server's time."""
-        return self._others.get(OTHERS_EVERY_S) if self._config.distributed else Replies()
+        return self._others.get(OTHERS_EVERY_S, stale_s) if self._config.distributed else Replies()
 
     def metric(self, answers: Mapping[str, Any]) -> list[MetricFamily]:
         """Return the verdict as a metric, if it has a sample. `answers` has the statistics and the
@@ -64,7 +66,8 @@ class Standing:
         config = self._config
         own_id = config.my_id if config.distributed else None
         reports = [of_symptoms(own_id, self._symptoms(answers)[1])]
-        reports += (one for sid, one in of_replies(self.others()).items() if sid != own_id)
+        others = of_replies(self.others(SCRAPE_STALE_S))
+        reports += (one for sid, one in others.items() if sid != own_id)
         present, now = samples_of(judge(reports, config.membership), own_id), time.monotonic()
         with self._lock:
             recent = {key: at for key, at in self._exported.items() if now - at < ENDED_FOR_S}

@@ -113,8 +113,8 @@ class Peer(TypedDict):
     """The ID and the address of each learner of this server that is not a member."""
     too_old: NotRequired[list[str]]
     """A sentence for each member whose release is too old."""
-    latent: NotRequired[list[list[str]]]
-    """The code and the text of each voter's unreachable port or lost name."""
+    latent: NotRequired[list[tuple[str, str, int]]]
+    """The `Complaint` about each voter's unreachable port or lost name."""
     zxid: int
     node_count: int
     session_count: NotRequired[int]

@@ -209,11 +209,14 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         yield Problem(CRITICAL, "disk_full", text, "Free up disk space.", "disk-full")
     if seen.silent:
         text = f"{', '.join(seen.silent)} did not respond in time."
-        action = "Check this machine's load and memory, and the log."
-        yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
+        action = "Check this machine's load, memory and disk. The server restarts a hung process."
+        yield Problem(CRITICAL, "process_silent", text, action, "slow-writes")
     if seen.metrics.get("zkd_standing_aside"):
-        text = "This server was too slow as the leader, and is no candidate for a few minutes."
-        action = "Check its disk, its network and its CPU; see `leader.stood_aside` in its log."
+        text = "This server was too slow as the leader, and is no candidate for up to ten minutes."
+        action = (
+            "Check its disk, its network and its CPU; see `leader.stood_aside` in its log. After a "
+            "repair, `zkd leader move` can make it the leader again."
+        )
         yield Problem(WARNING, "standing_aside", text, action, "slow-writes")
     for code, complaint, member in seen.complaints:
         sentence = complaint[:1].upper() + complaint[1:]

@@ -8,6 +8,7 @@ import itertools
 import threading
 import zlib
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +16,7 @@ from tests.harness.waiting import until
 from zkd.config import load
 from zkd.ops.archive.packing import packed
 from zkd.ops.local.members import Replies
-from zkd.server.admin.console import ensemble_routes, members, values
+from zkd.server.admin.console import cached, ensemble_routes, members, values
 from zkd.server.admin.console import samples as sampling
 from zkd.server.admin.console.cached import Refreshed
 from zkd.server.admin.console.ensemble_routes import with_own_report
@@ -88,6 +89,16 @@ def test_a_late_renewal_delays_nobody_who_has_a_recent_result() -> None:
     assert until(lambda: shared.get(3600.0) > 1 and shared.get(3600.0)) == 2, "one call at a time"
 
 
+def test_a_caller_that_asks_rarely_waits_for_a_new_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Mock(**{"monotonic.return_value": 0.0})
+    monkeypatch.setattr(cached, "time", clock)
+    monkeypatch.setattr(cached, "wait", lambda *_: Mock(done=set()))  # every renewal is late
+    shared = Refreshed(itertools.count(1).__next__)
+    assert shared.get(2.0) == 1
+    clock.monotonic.return_value = 10.0
+    assert shared.get(2.0) == 2
+
+
 def test_tenants_have_the_storage_of_the_leader_and_the_load_of_each_member() -> None:
     def row(name: str, number: int, limit: int = 9) -> dict[str, object]:
         used = {"tenant": name, "znodes": number, "bytes": number, "watches": number}
@@ -114,6 +125,15 @@ def test_a_rate_is_typical_only_if_several_samples_have_it() -> None:
     samples = [{"write_p95_ms": value} for value in (900, None, 2, 3)]
     assert sampling.typical(samples, "write_p95_ms") == 3
     assert sampling.typical(samples[:3], "write_p95_ms") is None
+
+
+def test_a_high_rate_is_no_longer_typical_once_it_has_ended() -> None:
+    def typical(*values: int) -> float | None:
+        return sampling.typical([{"rate": value} for value in values], "rate")
+
+    assert typical(*[900] * 9, 2, 3) == 3
+    assert typical(*[900] * 9, 2) == 900, "one good sample is no end"
+    assert typical(*[3] * 9, 900, 900) == 3
 
 
 # -- the address at which a member's console is linked ---------------------------------------------

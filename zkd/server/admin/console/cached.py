@@ -13,8 +13,8 @@ KEPT_S: Final = 10.0
 """The least time for which a result is kept."""
 PATIENCE_S: Final = 0.3
 """How long a renewal is awaited. That is enough for a healthy member in another region."""
-STALE_S: Final = 20.0
-"""The oldest result that replaces a late renewal. It covers Prometheus's usual interval of 15 s."""
+STALE_S: Final = 5.0
+"""For how long an outdated result replaces a late renewal. That covers the interval of a page."""
 
 
 class Cached(Generic[T]):
@@ -66,8 +66,9 @@ class Refreshed(Generic[T]):
         self._last: tuple[float, T] | None = None
         self._renewal: tuple[float, Future[T]] | None = None
 
-    def get(self, age_max_s: float) -> T:
-        """The last result if it is younger than `age_max_s`, otherwise a new one if it is quick."""
+    def get(self, age_max_s: float, stale_s: float = STALE_S) -> T:
+        """The last result if it is younger than `age_max_s`, otherwise a new one if it is quick.
+        After a further `stale_s`, the new one is always awaited."""
         with self._lock:
             now, last = time.monotonic(), self._last
             if last is not None and now - last[0] < age_max_s:
@@ -77,7 +78,7 @@ class Refreshed(Generic[T]):
                 threading.Thread(target=self._renew, args=(future,), daemon=True).start()
                 self._renewal = now, future
             began, future = self._renewal
-        if last is None or now - last[0] >= age_max_s + STALE_S:
+        if last is None or now - last[0] >= age_max_s + stale_s:
             return future.result()
         return future.result() if wait([future], began + PATIENCE_S - now).done else last[1]
 

@@ -177,9 +177,12 @@ def sample_values(before: ByProcess, now: ByProcess, seconds: float) -> dict[str
 
 
 def typical(samples: Sequence[Mapping[str, Any]], name: str) -> float | None:
-    """Return the median of one field of the samples, or None if too few samples have it."""
+    """Return the median of one field of the samples, or None if too few samples have it. If the
+    median of the latest samples is lower, return that, so that a problem ends with its cause."""
     values: list[float] = [sample[name] for sample in samples if sample[name] is not None]
-    return statistics.median(values) if len(values) >= SAMPLES_MIN else None
+    if len(values) < SAMPLES_MIN:
+        return None
+    return min(statistics.median(values), statistics.median(values[-SAMPLES_MIN:]))
 
 
 # -- the file in dataDir ---------------------------------------------------------------------------
