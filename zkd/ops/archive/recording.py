@@ -17,12 +17,12 @@ from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
 from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.archive.space import survey_of
+from zkd.ops.archive.space import volume_of
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
 from zkd.storage.aging import ClockReading
 from zkd.storage.database import leaving_no_trace
-from zkd.storage.files import tree_path
+from zkd.storage.files import HISTORY_NAME, tree_path
 from zkd.storage.space.rule import divide
 
 PACKED_AT_BEST: Final = 10
@@ -48,7 +48,7 @@ class SnapshotTooLarge(OperatorError):
 
 def limits_of(config: Config) -> HistoryLimits:
     """Return the limits of a server's history, given its share of the volume. Raises OSError."""
-    usage, retain = survey_of(config).history, config.history_retain
+    usage, retain = volume_of(config, HISTORY_NAME), config.history_retain
     shares = divide(usage)
     unused = min(usage.free, shares.room - usage.archives)
     return HistoryLimits(retain.time_ms, min(retain.size, shares.history), unused // 2)
@@ -149,7 +149,7 @@ def _require_room(config: Config, needed: int, where: str) -> None:
     because the bytes of a file that is being truncated count as taken."""
     for pause_s in (0.0, MEASURE_S):
         time.sleep(pause_s)
-        if divide(survey_of(config).history).room >= needed:
+        if divide(volume_of(config, HISTORY_NAME)).room >= needed:
             return
     what = "the copy of the tree was given up, because the tree needs the space"
     raise OperatorError(what, where, "free up disk space", code="disk_full")

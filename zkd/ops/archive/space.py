@@ -21,12 +21,13 @@ from zkd.storage.files import (
     SNAPSHOTS_NAME,
     TREES,
     find_log,
+    is_locked,
     tree_path,
     value_files,
 )
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space.limits import measure_limit, read_limit
-from zkd.storage.space.rule import UNLIMITED
+from zkd.storage.space.rule import UNLIMITED, VolumeUsage
 from zkd.storage.space.survey import Archive, ArchiveSizes, VolumeSurvey, file_bytes
 
 PAUSE: Final = 500
@@ -162,13 +163,31 @@ def archives_of(config: Config, report: Report | None = None) -> dict[str, Archi
 def survey_of(
     config: Config, report: Report | None = None, *, is_refused: bool = False
 ) -> VolumeSurvey:
-    """Measure the volumes of a running or stopped server, from any process. `is_refused` means that
-    a write has just failed for lack of space. Raises OSError."""
+    """Measure the volumes of a running or stopped server in order to give up files. A recorded
+    limit is only a reason to measure the quota, like a write that has just failed for lack of space
+    (`is_refused`). Raises OSError."""
+    survey = _survey(config, report)
+    for folder, usage in survey.by_folder.items():
+        if is_refused or read_limit(folder) is not None:
+            with suppress(OSError):  # there is no inode, or this user may not write
+                usage.overrule(measure_limit(folder, usage.own))
+    return survey
+
+
+def volume_of(config: Config, archive: str) -> VolumeUsage:
+    """Measure an archive's volume in order to add a file, within the limit that a running server
+    has recorded. Raises OSError."""
+    survey = _survey(config, None)
+    for folder, usage in survey.by_folder.items():
+        if (limit := read_limit(folder)) is not None and is_locked(folder):
+            usage.overrule(limit)
+    return survey.history if archive == HISTORY_NAME else survey.snapshots
+
+
+def _survey(config: Config, report: Report | None) -> VolumeSurvey:
     trees = (path for path in config.data_dir.glob(TREES) if _TREE.fullmatch(path.name))
     tree = max(trees, key=file_bytes, default=tree_path(config.data_dir, 1))
     values = sum(map(file_bytes, value_files(config.data_log_dir)))
     survey = VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config, report))
     survey.log.other += file_bytes(config.data_log_dir / RESERVE_NAME)
-    for folder, usage in survey.by_folder.items():
-        usage.overrule(measure_limit(folder, usage) if is_refused else read_limit(folder))
     return survey

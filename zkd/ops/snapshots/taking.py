@@ -31,7 +31,7 @@ from zkd.base.system.files import open_descriptor, sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.archive.space import survey_of
+from zkd.ops.archive.space import volume_of
 from zkd.ops.snapshots.by_pages import write_by_pages
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
@@ -224,7 +224,7 @@ def _write(
 def _require_room(config: Config, form: SnapshotFormat, tree: CurrentTree) -> None:
     """Raise OperatorError if a snapshot in dataDir/snapshots would take the server's working
     reserve. Only zkd's format and Apache ZooKeeper's uncompressed one have a known size."""
-    shares = divide(survey_of(config).snapshots)
+    shares = divide(volume_of(config, FOLDER))
     room = shares.snapshots + STEP_MIN
     size = 0 if form.suffix else tree.reader.data_bytes
     if form.name == DEFAULT_FORMAT:
@@ -355,7 +355,7 @@ def _purge(
         plugins = loader.load(config.raw, "snapshot")
         forms = {plugin.item.name: plugin.item for plugin in plugins.snapshots}.values()
     there = {form.name: _whole(folder, form) for form in forms}
-    volume = survey_of(config).snapshots  # what is free at this moment decides nothing
+    volume = volume_of(config, FOLDER)  # what is free at this moment decides nothing
     room = config.snapshot_keep_share * (volume.total - volume.tree)
     rule = RetentionRule(
         newest=config.autopurge_snap_retain_count,

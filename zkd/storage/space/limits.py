@@ -1,12 +1,16 @@
 """Finds the limit of a volume that refuses writes although `statvfs` shows free space: a quota.
 
 The limit is the size of the server's files plus the space that a temporary file still gets. It is
-measured after a refused write, and then at intervals, because a quota can be raised. A file in the
-directory passes it to the other processes, and to the next start.
+measured after a refused write. A file in the directory passes it to the other processes, and to the
+next start.
+
+A quota can be raised at any time, so an archive is deleted only for a limit that was just tested. A
+test can take the rest of the quota for a moment, so a running server tests only if space is short.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import tempfile
@@ -24,13 +28,12 @@ CONFIRMING_BYTES: Final = 32 * MIB
 """A volume that grants this much has no hidden limit, and one that shows less needs none. It is
 several times what a full disk frees by releasing the file `reserve`."""
 RAISED_BYTES: Final = 4 * MIB
-LIFTED_BYTES: Final = 1024 * MIB
-"""A limit is measured again if it has grown by RAISED_BYTES, and forgotten beyond LIFTED_BYTES.
-Finding a higher one would take too much of the volume from other programs."""
+"""A limit is measured again if it has grown by this much. It is forgotten if it has grown by
+CONFIRMING_BYTES, because finding a higher one would take space that other writers may need."""
 URGENT_S: Final = 2.0
 ROUTINE_S: Final = 60.0
-"""The intervals between two tests of a limit: while space is short, and otherwise. A test can take
-all of the quota for a moment."""
+"""How long the result of a test holds: if the limit deletes files or refuses writes, and if it
+only refuses snapshots."""
 PAUSE: Final = 20
 """The least pause after a test, as a multiple of its duration. Without fallocate(2), the C library
 writes to every block."""
@@ -43,31 +46,32 @@ def read_limit(folder: Path) -> int | None:
     return None
 
 
-def measure_limit(folder: Path, usage: VolumeUsage, known: int | None = None) -> int | None:
-    """Return the limit of a volume, or None if `usage` is right about its free space. `known` is
-    the result of an earlier measurement. Raises OSError."""
-    if usage.free < CONFIRMING_BYTES:
+def measure_limit(folder: Path, own: int, known: int = 0) -> int | None:
+    """Return the limit of a volume, or None if it is right about its free space. `own` is the size
+    of the server's files, and `known` the result of an earlier measurement. Raises OSError."""
+    free = shutil.disk_usage(folder).free
+    if free < CONFIRMING_BYTES:
         return None
-    most = CONFIRMING_BYTES if known is None else max(0, known - usage.own) + LIFTED_BYTES
-    granted, refused = 0, min(most, usage.free // 2)
+    granted, refused = 0, min(max(0, known - own) + CONFIRMING_BYTES, free // 2)
     if _grants(folder, refused):
         return None
     while refused - granted > MIB:
         size = (granted + refused) // 2
         granted, refused = (size, refused) if _grants(folder, size) else (granted, size)
     is_filled_since = shutil.disk_usage(folder).free < refused + CONFIRMING_BYTES // 4
-    return None if is_filled_since else usage.own + granted
+    return None if is_filled_since else own + granted
 
 
 def _grants(folder: Path, size: int) -> bool:
-    try:
-        with tempfile.TemporaryFile(dir=folder) as file:
-            try:
-                os.posix_fallocate(file.fileno(), 0, size)
-            finally:
+    """Raises OSError if no file can be created, as without inodes. That says nothing about size."""
+    with tempfile.TemporaryFile(dir=folder) as file:
+        try:
+            os.posix_fallocate(file.fileno(), 0, size)
+        except OSError as error:
+            return not is_full(error)
+        finally:
+            with suppress(OSError):
                 file.truncate(0)  # XFS frees a removed file only later
-    except OSError as error:
-        return not is_full(error)
     return True
 
 
@@ -76,31 +80,44 @@ class HiddenLimit:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._limit = self._recorded = read_limit(folder)
-        self._tested_at = -ROUTINE_S
+        self._recorded = read_limit(folder)
+        self._limit: int | None = None
+        self._is_doubted = self._recorded is not None
+        """Whether a measurement is due, after a start or a refused write."""
+        self._tested_at = -math.inf
         self._pause_s = 0.0
 
-    def update(
-        self, usage: VolumeUsage, *, is_refused: bool, is_short: bool, is_idle: bool
-    ) -> int | None:
-        """Return the limit, after testing it if that is due. `is_refused` means that a write has
-        just failed for lack of space. `is_idle` means that no write could fail by a test."""
-        now, limit = time.monotonic(), self._limit
-        interval_s = max(self._pause_s, URGENT_S if is_short else ROUTINE_S)
-        if is_refused or (limit is not None and is_idle and now >= self._tested_at + interval_s):
-            with suppress(OSError):  # the engine notices a removed directory
-                if is_refused or self._is_raised(usage):
-                    self._limit = measure_limit(self._folder, usage, limit)
-            self._tested_at = time.monotonic()
-            self._pause_s = PAUSE * (self._tested_at - now)
-        if self._limit != self._recorded:
+    def update(self, usage: VolumeUsage, *, is_refused: bool) -> int | None:
+        """Return the limit. `is_refused` means that a write has just failed for lack of space."""
+        self._is_doubted |= is_refused
+        if self._is_doubted:
+            self._test(usage.own)
+        if self._limit != self._recorded and not self._is_doubted:
             with suppress(OSError):  # the file needs space too, so the next call tries again
                 self._record()
         return self._limit
 
-    def _is_raised(self, usage: VolumeUsage) -> bool:
-        size = max(0, (self._limit or 0) - usage.own) + RAISED_BYTES
-        return size > usage.free // 2 or _grants(self._folder, size)
+    def confirm(self, usage: VolumeUsage, within_s: float, *, is_idle: bool) -> bool:
+        """Return whether a test within this time has confirmed the limit of `usage`. Tests again
+        if necessary, provided that no thread is writing (`is_idle`)."""
+        is_recent = time.monotonic() < self._tested_at + max(within_s, self._pause_s)
+        return (is_recent or (is_idle and self._test(usage.own))) and self._limit == usage.limit
+
+    def _test(self, own: int) -> bool:
+        """Bring the limit up to date, and return whether that was possible."""
+        began = time.monotonic()
+        try:
+            if self._is_doubted or self._is_raised(own):
+                self._limit = measure_limit(self._folder, own, self._limit or self._recorded or 0)
+        except OSError:  # there is no inode; the engine notices a removed directory
+            return False
+        self._is_doubted, self._tested_at = False, time.monotonic()
+        self._pause_s = PAUSE * (self._tested_at - began)
+        return True
+
+    def _is_raised(self, own: int) -> bool:
+        size = max(0, (self._limit or 0) - own) + RAISED_BYTES
+        return size > shutil.disk_usage(self._folder).free // 2 or _grants(self._folder, size)
 
     def _record(self) -> None:
         path = self._folder / LIMIT_NAME

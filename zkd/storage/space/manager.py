@@ -10,7 +10,7 @@ from typing import Final
 from zkd.storage.database import unless_full
 from zkd.storage.files import DiskReserve
 from zkd.storage.space.giving_up import VolumeMemory, decide
-from zkd.storage.space.limits import HiddenLimit
+from zkd.storage.space.limits import ROUTINE_S, URGENT_S, HiddenLimit
 from zkd.storage.space.rule import MIB, VolumeUsage, divide
 from zkd.storage.space.survey import Archive, VolumeSurvey
 from zkd.storage.treefile.writer import TreeWriter
@@ -24,6 +24,8 @@ MEASURE_BYTES: Final = 4 * MIB
 LASTS_S: Final = 60.0
 """While storage is behind, writes are slowed to a rate at which the free space lasts this long."""
 WAIT_MAX_S: Final = 8.0
+GROWTH_BYTES: Final = 8 * MIB
+"""With less room than this, the peer may be refusing the tree's growth."""
 
 
 class SpaceManager:
@@ -83,12 +85,14 @@ class SpaceManager:
             self.measure_at = now + HURRIED_S
             return
         self._tree_bytes, self._wal_bytes = survey.tree.tree, survey.tree_wal
-        self._overrule(survey, is_idle=not (tree.busy or keeper.busy))
+        is_idle = not (tree.busy or keeper.busy)
+        self._overrule(survey, is_idle=is_idle)
         zxid = tree.pages_zxid
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
         survey.tree.promised += size - survey.tree.tree
-        withheld = self._give_up(survey, keeper, now)  # not for changes that may be overwrites
+        # Nothing is given up for changes that may be overwrites.
+        withheld = self._give_up(survey, keeper, now, is_idle=is_idle)
         volumes = {tree.path.parent: survey.tree, log.path.parent: survey.log}
         self.usable = {
             folder: usage.free + usage.log + usage.wals + usage.archives
@@ -121,17 +125,31 @@ class SpaceManager:
     def _overrule(self, survey: VolumeSurvey, *, is_idle: bool) -> None:
         """Correct the survey by the limits that refused writes have revealed."""
         is_refused, self.is_refused = self.is_refused, False
-        is_short = self.is_waiting or self.is_short
         self.limited = {}
         for folder, usage in survey.by_folder.items():
             hidden = self._limits.get(folder) or HiddenLimit(folder)
             self._limits[folder] = hidden
-            limit = hidden.update(usage, is_refused=is_refused, is_short=is_short, is_idle=is_idle)
+            limit = hidden.update(usage, is_refused=is_refused)
+            if limit is None:
+                continue
             usage.overrule(limit)
-            if limit is not None:
-                self.limited[folder] = usage
+            self.limited[folder] = usage
+            room = divide(usage).room
+            if self.is_waiting or room < GROWTH_BYTES:
+                hidden.confirm(usage, URGENT_S, is_idle=is_idle)
+            elif room < usage.tree:  # snapshots are refused
+                hidden.confirm(usage, ROUTINE_S, is_idle=is_idle)
 
-    def _give_up(self, survey: VolumeSurvey, keeper: LogKeeper, now: float) -> int:
+    def _is_confirmed(self, usage: VolumeUsage, *, is_idle: bool) -> bool:
+        """Whether a volume has no limit, or one that a test has just confirmed."""
+        for folder, limited in self.limited.items():
+            if limited is usage:
+                return self._limits[folder].confirm(usage, URGENT_S, is_idle=is_idle)
+        return True
+
+    def _give_up(
+        self, survey: VolumeSurvey, keeper: LogKeeper, now: float, *, is_idle: bool
+    ) -> int:
         """Delete the archives that the server's writes need. Returns the bytes of those on the
         tree's volume that are withheld, because another program would take their space."""
         appended, self._appended_before = self.appended - self._appended_before, self.appended
@@ -143,6 +161,9 @@ class SpaceManager:
                 is_waiting=self.is_waiting,
             )
             decision = decide(reading, memory)
+            deletes = decision.spare or decision.precious
+            if deletes and not self._is_confirmed(usage, is_idle=is_idle):
+                decision = decide(reading._replace(spare=0, precious=0), memory)
             self._memories[device] = decision.memory, usage.other
             self.given_up.update(survey.give_up(usage, decision))
             if usage is survey.tree and decision.memory.is_holding:
