@@ -45,6 +45,7 @@ from zkd.zab.learning.reports import SessionReports
 from zkd.zab.peer import QuorumPeer
 from zkd.zab.sessions import leases, resumption
 from zkd.zab.sessions.leases import NEVER, Leases
+from zkd.zab.standing_aside import StandingAside
 from zkd.zab.state import DiskWatch, PeerState
 
 Patch = tuple[Any, str, Any]
@@ -342,6 +343,13 @@ def _overlook_a_stalled_disk() -> list[Patch]:
     return [(DiskWatch, "tick", lambda self, state, blocked: None)]
 
 
+def _never_stand_aside() -> list[Patch]:
+    return [
+        (StandingAside, "tick", lambda self, role: None),
+        (StandingAside, "called", lambda self, sid, call, role: None),
+    ]
+
+
 def _never_suspect_the_leader() -> list[Patch]:
     return [(Learner, "suspects", lambda self: False)]
 
@@ -589,6 +597,7 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _overlook_a_stalled_disk,
         _keep_a_second_stream,
         _confirm_at_the_relay,
+        _never_stand_aside,
         _never_suspect_the_leader,
         _agree_with_every_suspicion,
         _go_on_behind_a_lost_request,

@@ -126,6 +126,7 @@ CASES = [
     case("take an empty log for all that was delivered", "rejoins", seeds=(200017, 200049)),
     case("take an early commit for a real one", "future", seeds=SLOW),
     case("send no commit point", "slow disk", seeds=SLOW),
+    case("never stand aside", "late leader", seeds=(3000011, 3000031, 3000054)),
 ]
 
 
