@@ -30,7 +30,7 @@ from tests.runner import CommandLine, markdown, progress, run_program, write_rep
 LEADER, LOWER, HIGHER = ALL = (0, 1, 2)
 """The ranks of a plan. Of two followers with equal logs, the higher one wins an election."""
 RATE_OVER_S = 10.0
-"""The rate is that of the end of a scene."""
+"""The rate is measured at the end of a scene."""
 _CALM_S = 2.0
 """Of load before the fault, in which the members learn what is normal."""
 _SERVERS = {"zkd": ZKD, "apache": APACHE}

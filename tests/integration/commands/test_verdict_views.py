@@ -25,7 +25,7 @@ SAMPLE = re.compile(r'(?m)^zkd_problem\{code="(\w+)",member="(\d*)",.*\} 1')
 
 @dataclass(frozen=True)
 class Scene:
-    """The views are those of the follower `own`. The other follower gets the fault."""
+    """The follower `own` shows the views. The other follower gets the fault."""
 
     ensemble: Ensemble
     own: Server
