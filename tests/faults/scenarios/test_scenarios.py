@@ -105,7 +105,7 @@ OF_THE_SIMULATION = {
     *("put nothing aside", "ignore the floor", "overlook a stalled disk"),
     *("serve without a lease", "confirm without a quorum", "offer no side connection"),
     *("keep a second stream", "confirm at the relay"),
-    *("agree with every suspicion", "never suspect the leader"),
+    *("agree with every suspicion", "never suspect the leader", "never stand aside"),
     *("assume that replies arrive", "attach without a sync", "confirm without resuming"),
     *("keep watches over a snapshot", "keep writes over a snapshot", "read from an older snapshot"),
     *("reply with sessionmoved", "resend everything", "resend nothing", "resend without a fence"),

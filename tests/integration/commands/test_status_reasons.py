@@ -68,10 +68,13 @@ def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> No
         hosts = ",".join(server.hosts for server in ensemble.servers.values())
         until(lambda: "snapshot_failed" in run_zkd("ensemble", "status", hosts, "--json")[1])
         until(lambda: "jute.maxbuffer" in run_zkd("doctor", small.hosts)[1])
-        (problem,) = until(
-            lambda: [one for one in overview(console)["problems"] if "maxbuffer" in one["text"]]
-        )
-        assert (problem["member"], problem["reason_code"]) == (1, "snapshot_failed")
+
+        def in_console() -> list[tuple[int, str]]:
+            problems = [one for one in overview(console)["problems"] if "maxbuffer" in one["text"]]
+            return [(one["member"], one["reason_code"]) for one in problems]
+
+        # The console's report can be from the first attempts, when the value came as a proposal.
+        until(lambda: in_console() == [(1, "snapshot_failed")], why=in_console)
 
 
 def test_a_quorum_port_that_is_taken_or_wrong_is_named(run_zkd: RunZkd) -> None:
