@@ -35,6 +35,8 @@ from tests.harness.servers import Server
 from tests.harness.trees import READER
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
+from zkd.config.servers import Membership, parse_membership
+from zkd.zab.zxid import epoch_of
 
 SECURE_PORT = 2281
 OBSERVER_MASTER_PORT = 2191
@@ -67,6 +69,7 @@ QuorumLearner {
 """
 _UNREADABLE = "Unable to load database on disk"
 _REMOVED = "not in the peer list"
+_NOT_SERVING = "not currently serving"
 _RESTART_AFTER_S = 0.5
 
 
@@ -125,6 +128,8 @@ class Site(AsyncEnsemble):
         self.exits: list[tuple[int, int]] = []
         """The members that have ended by themselves, each with its exit status."""
         self._held: set[int] = set(self.places)
+        self._proposal_at_start: dict[int, Membership | None] = {}
+        """Apache ZooKeeper deletes this list's file when it starts, but still uses the list."""
 
     # -- equipment -----------------------------------------------------------------------------
 
@@ -255,6 +260,7 @@ class Site(AsyncEnsemble):
                 self.data(sid).mkdir(parents=True, exist_ok=True)
                 (self.data(sid) / "myid").write_text(f"{sid}\n")
                 self.sync(sid)
+            self._proposal_at_start[sid] = self.proposal(sid)
             self.servers[sid].spawn(self._environment(sid))
             self._held.discard(sid)
 
@@ -296,6 +302,8 @@ class Site(AsyncEnsemble):
                         await self._rebuild(sid)
                     if sid not in self._held and not server.running:
                         self.spawn(sid)
+                elif not self.runs_zkd(sid):
+                    await self.drop_lost_reconfig(sid)
 
     def _list_as_joiner(self, sid: int) -> bool:
         """Add a removed member of Apache ZooKeeper to its own configuration, without which it
@@ -311,6 +319,48 @@ class Site(AsyncEnsemble):
         modes = await asyncio.gather(*map(self.mode, self.places))
         if "leader" in modes and sid not in self._held and not self.servers[sid].running:
             self.drop_data(sid)
+
+    def proposal(self, sid: int) -> Membership | None:
+        """The uncommitted member list that a member of Apache ZooKeeper has stored."""
+        try:
+            return parse_membership(self._proposal_file(sid).read_text())
+        except FileNotFoundError:
+            return None
+
+    def _proposal_file(self, sid: int) -> Path:
+        return Path(f"{self.servers[sid].config}.dynamic.next")
+
+    async def drop_lost_reconfig(self, sid: int) -> bool:
+        """Restart a member of Apache ZooKeeper without its uncommitted member list, if that list
+        keeps it from joining the leader. Returns whether it did."""
+        proposal = self.proposal(sid) or self._proposal_at_start.get(sid)
+        if proposal is None or not await self._is_kept_out(sid, proposal):
+            return False
+        if sid in self._held or sid in self.stopped:
+            return False
+        self.kill(sid)
+        if self.proposal(sid) == proposal:  # it may have joined meanwhile, and stored another
+            self._proposal_file(sid).unlink()
+        self.spawn(sid)
+        return True
+
+    async def _is_kept_out(self, sid: int, proposal: Membership) -> bool:
+        """Whether a later epoch has begun without `proposal`, and the other voters are no majority
+        of it. Apache ZooKeeper needs that majority to join a leader, and does not count itself
+        (FastLeaderElection.getVoteTracker)."""
+        for other in self.places.keys() - {sid}:
+            status = await four_letters_async(self.address(other), "srvr")
+            leads = re.search(r"(?m)^Zxid: (\w+)\nMode: leader", status)
+            if not leads or epoch_of(int(leads[1], 16)) <= epoch_of(proposal.version):
+                continue
+            settings = await four_letters_async(self.address(other), "conf")
+            lines = re.findall(r"(?m)^(?:server\.\d+|version)=.*", settings)
+            committed = parse_membership("\n".join(lines))
+            voters = {line.id for line in proposal.voters()}
+            heard = voters & {line.id for line in committed.voters()} - {sid}
+            if 0 < committed.version < proposal.version and 2 * len(heard) <= len(voters):
+                return _NOT_SERVING in await four_letters_async(self.address(sid), "srvr")
+        return False
 
     async def command(self, sid: int, *words: object) -> subprocess.CompletedProcess[str]:
         """Run a command of a member's release on its machine. Both outputs are in `stdout`."""

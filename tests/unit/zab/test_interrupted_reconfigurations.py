@@ -71,6 +71,20 @@ def test_a_reconfiguration_that_few_have_logged_is_lost_if_its_servers_are_missi
     assert group.nodes[3].members.version == group.nodes[1].members.version
 
 
+def test_a_server_with_a_lost_reconfiguration_joins_a_leader_that_was_elected_without_it() -> None:
+    """Servers 2 and 3 are no majority of the lost configuration, which Apache ZooKeeper demands."""
+    group = interrupted(membership(3), membership_of([1, 2], [3]), {1: 1, 2: 0, 3: 0})
+    group.start(2, 3)
+    assert group.run(10_000, lambda: group.all_serve(2, 3))
+    group.run(1000)
+    epoch = group.nodes[2].peer.state.current
+    group.start(1)
+    assert group.run(10_000, group.all_serve)
+    state = group.nodes[1].peer.state
+    assert state.current == epoch
+    assert state.last_seen == state.committed == group.nodes[2].members
+
+
 def test_the_only_server_of_the_next_configuration_weighs_nothing_before() -> None:
     before = grouped(membership(7))
     assert before.weights[7] == 0
