@@ -50,8 +50,8 @@ from zkd.zab.outputs import (
 from zkd.zab.progress import position
 from zkd.zab.settings import StoredState, ZabSettings
 from zkd.zab.standing_aside import LATE, StandingAside
-from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
-from zkd.zab.waits import Waits
+from zkd.zab.state import PeerState
+from zkd.zab.waits import DISK_STALLED, Waits
 
 SPREAD_BY_SID: Final = 0.6180339887
 SPREAD_BY_PAUSE: Final = 0.4142135624
@@ -87,7 +87,6 @@ class QuorumPeer:
         """Why the state machine has stopped and ignores all inputs; None while it runs."""
         self.extent: Extent | None = None
         """The size and the age of the tree, which the driver sets. Notifications state them."""
-        self.disk = DiskWatch()
         self.waits = Waits(state)
         self.aside = StandingAside(state, self.waits)
         self._roll_call = RollCall(state, self.election)
@@ -206,7 +205,7 @@ class QuorumPeer:
         elif isinstance(event, i.Tick):
             self._tick(event)
         elif isinstance(event, i.Notified):
-            if role is not None or not self.disk.stalled:  # an answer would name the former role
+            if role is not None or not self.waits.disk_stalled:  # it would name the former role
                 self._notified(event.from_sid, event.notification)
         elif isinstance(event, i.Doubted):
             self._doubted(event)
@@ -331,10 +330,12 @@ class QuorumPeer:
         """End a role that this server cannot fill, because its disk has stalled."""
         state, role = self.state, self.role
         blocked = role.blocks_others() if isinstance(role, Leader) else role is None
-        self.disk.tick(state, blocked=blocked and not state.settled)
-        if self.disk.stalled and self._own_appointment() is not None:
+        self.waits.time_disk(blocked=blocked and not state.settled)
+        if not self.waits.disk_stalled:
+            return
+        if self._own_appointment() is not None:
             self._appointed = None  # no follower waits this long
-        if not self.disk.stalled or role is None or role.over is not None:
+        if role is None or role.over is not None:
             return
         if isinstance(role, Leader):
             role.step_back(DISK_STALLED, self.election.round + 1, self._heirs(role))
@@ -581,7 +582,7 @@ class QuorumPeer:
     def _find_leader(self) -> None:
         """Lead or follow as the last leader has directed; if it named no successor, elect one."""
         vote, self._appointed = self._appointed, None
-        self.disk.answered()
+        self.waits.disk_answered()
         if vote is None:
             self._search()
             return

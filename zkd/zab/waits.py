@@ -29,6 +29,7 @@ DISCONNECT_MS: Final = 400
 more. It is about what a packet takes that is lost twice."""
 KEEP_CLIENTS_MS: Final = 4000
 """The default of `election.wait`."""
+DISK_STALLED: Final = "a write has waited for the disk of this server for longer than syncLimit"
 
 
 class Waits:
@@ -40,6 +41,8 @@ class Waits:
         self.patience_ms = max(PATIENCE_MS, timeout_ms * 3 // 2)
         """The patience of all waits. It grows with a heartbeat timeout that tolerates more."""
         self.disk = Wait(self.patience_ms)
+        self.disk_stalled = False
+        """The disk's wait exceeds syncLimit, and a commit or a change of role waits for it."""
         self.cpu = Wait(self.patience_ms)
         """How long this process has not come to its timer."""
         self._held = Wait(self.patience_ms)
@@ -56,9 +59,10 @@ class Waits:
         self._late_for_ms = 0
         self._sampled_ms: int | None = None
         self._worked_ms = 0
-        self._timed_zxid = 0
-        """The last transaction that the disk had been given at `_timed_ms`."""
-        self._timed_ms = 0
+        self._timed_zxid: int | None = None
+        """The last transaction that the disk had been given when the timing began; None if idle."""
+        self._disk_ms = 0
+        self._ticked_ms = 0
 
     def role_over(self) -> None:
         self.links, self.write = {}, Wait(self.patience_ms)
@@ -90,7 +94,7 @@ class Waits:
         is_loaded = self._worked_ms * WORK_SHARE >= span_ms
         self._sampled_ms, self._worked_ms = now_ms, 0
         self.cpu.sample(max(0, span_ms - self._interval_ms), span_ms, now_ms)
-        self.disk.sample(self._disk_age_ms(), span_ms, now_ms)
+        self.disk.sample(self._disk_ms, span_ms, now_ms)
         self._held.sample(self._held.present_ms + span_ms if tick.holds else 0, span_ms, now_ms)
         # A server that holds writes back makes them wait for its disk, too.
         here_ms = max(self.cpu.present_ms, self.disk.present_ms if tick.holds else 0)
@@ -103,11 +107,26 @@ class Waits:
                 role.heartbeats.own_waits = BeatWaits(0, led_ms, led_ms > 0 or self.late)
         return True
 
-    def _disk_age_ms(self) -> int:
+    # ---- the disk
+
+    def time_disk(self, *, blocked: bool) -> None:
+        """Time the disk's oldest work, at each tick and before `tick`. `blocked`: this server
+        cannot serve until all that work is done. A pause of the process counts as one tickTime."""
         state, positions = self._state, self._state.positions
-        if positions.logged >= min(self._timed_zxid, positions.received):
-            self._timed_zxid, self._timed_ms = positions.received, state.now_ms
-        return state.now_ms - self._timed_ms
+        elapsed_ms = min(state.now_ms - self._ticked_ms, state.settings.tick_ms)
+        self._ticked_ms = state.now_ms
+        timed = self._timed_zxid
+        if timed is not None and (blocked or positions.logged < min(timed, positions.received)):
+            self._disk_ms += elapsed_ms
+            is_awaited = blocked or positions.logged < positions.committed
+            self.disk_stalled = is_awaited and self._disk_ms > state.settings.sync_ms
+            return
+        self.disk_answered()
+        if blocked or positions.logged < positions.received:
+            self._timed_zxid = positions.received
+
+    def disk_answered(self) -> None:
+        self._timed_zxid, self._disk_ms, self.disk_stalled = None, 0, False
 
     # ---- a leader
 
@@ -156,8 +175,17 @@ class Waits:
 
     def _sample_leader(self, role: Learner, here_ms: int, span_ms: int, *, is_loaded: bool) -> None:
         state, heartbeats = self._state, role.heartbeats
-        said = None if heartbeats is None else heartbeats.their_waits
-        if heartbeats is None or said is None:
+        if heartbeats is None:
+            # Long pauses can keep the side connection from opening, and with it the heartbeats.
+            is_offered = role.reports is not None and role.reports.is_offered
+            if is_offered and state.settings.heartbeat_timeout_ms and not role.observer:
+                self.write.sample(0 if is_loaded else here_ms, span_ms, state.now_ms)
+                self._judge(0, span_ms)
+            return
+        said = heartbeats.their_waits
+        if said is None:
+            self.write.sample(0, span_ms, state.now_ms)
+            self._judge(NO_QUORUM, span_ms)
             return
         if role.observer:  # one that only lags still serves its readers well
             wait_ms = min(said.link_ms, state.now_ms - role.heard_ms)

@@ -58,6 +58,8 @@ class Scene:
     """The leader is killed after this time, and stays down. The measurement begins then."""
     value_bytes: int = 200
     timeouts_ms: tuple[int, ...] = (10_000, 30_000)
+    cause: str = ""
+    """The code by which the verdict must name the sick member; any code if empty."""
 
     @property
     def is_control(self) -> bool:
@@ -71,13 +73,15 @@ def _on(ranks: int | Sequence[int], kind: str, amount: int = 0) -> list[Fault]:
 
 _RESUMES, _KEEPS_RATE = Bounds(stall_s=5.0), Bounds(rate=0.85)
 _MOVES, _NO_ELECTION = Bounds(wait_s=7.0), Bounds(elections=0)
+_DISK, _CPU, _NETWORK = "member_disk_slow", "member_cpu_slow", "member_network_slow"
+_PORT = "port_unreachable"
 _STALLED_MS = 3_600_000
 _FOUND_WITHIN_S = 15
 """zkd reports a latent fault within this time."""
 _NO_LINK = Fault("isolate", (LOWER,), lasts_s=FOREVER, cuts=((LEADER, LOWER), (LOWER, LEADER)))
 SCENES = {
     "leader-port": Scene(
-        "the leader's quorum port is blocked", _on(LEADER, "block-quorum"), _RESUMES
+        "the leader's quorum port is blocked", _on(LEADER, "block-quorum"), _RESUMES, cause=_PORT
     ),
     "leader-mtu": Scene(
         "the leader's large packets are lost",
@@ -89,22 +93,25 @@ SCENES = {
         "a follower's quorum port is blocked; the leader crashes",
         _on(HIGHER, "block-quorum"),
         _RESUMES,
+        cause=_PORT,
         crash_after_s=_FOUND_WITHIN_S,
     ),
     "election-port": Scene(
         "a follower's election port is blocked; the leader crashes",
         _on(LOWER, "block-election"),
         _RESUMES,
+        cause=_PORT,
         crash_after_s=_FOUND_WITHIN_S,
     ),
     "names": Scene(
         "no name resolves; the leader crashes",
         _on(LEADER, "lose-names"),
         _RESUMES,
+        cause="name_lost",
         crash_after_s=35,  # Java keeps an address for 30 s
     ),
     "leader-loss": Scene(
-        "the leader loses 30% of its packets", _on(LEADER, "loss", 30), _KEEPS_RATE
+        "the leader loses 30% of its packets", _on(LEADER, "loss", 30), _KEEPS_RATE, cause=_NETWORK
     ),
     "leader-narrow": Scene(
         "the leader has 1 Mbit/s; writes have 10 kB",
@@ -113,19 +120,22 @@ SCENES = {
         value_bytes=10_000,
     ),
     "leader-pauses": Scene(
-        "the leader's pauses grow from 0.3 to 7 s", _on(LEADER, "pauses", 7000), _KEEPS_RATE
+        "the leader's pauses grow from 0.3 to 7 s",
+        _on(LEADER, "pauses", 7000),
+        _KEEPS_RATE,
+        cause=_CPU,
     ),
     "leader-disk": Scene(
-        "the leader's disk takes 500 ms", _on(LEADER, "disk-slow", 500), _KEEPS_RATE
+        "the leader's disk takes 500 ms", _on(LEADER, "disk-slow", 500), _KEEPS_RATE, cause=_DISK
     ),
     "follower-disk": Scene(
-        "a follower's disk takes 500 ms", _on(LOWER, "disk-slow", 500), _KEEPS_RATE
+        "a follower's disk takes 500 ms", _on(LOWER, "disk-slow", 500), _KEEPS_RATE, cause=_DISK
     ),
     "leader-stall": Scene(
-        "the leader's disk stalls", _on(LEADER, "disk-slow", _STALLED_MS), _MOVES
+        "the leader's disk stalls", _on(LEADER, "disk-slow", _STALLED_MS), _MOVES, cause=_DISK
     ),
     "follower-stall": Scene(
-        "a follower's disk stalls", _on(LOWER, "disk-slow", _STALLED_MS), _MOVES
+        "a follower's disk stalls", _on(LOWER, "disk-slow", _STALLED_MS), _MOVES, cause=_DISK
     ),
     "follower-link": Scene("a follower has no link to the leader", [_NO_LINK], _MOVES),
     "all-disks": Scene("all disks take 500 ms", _on(ALL, "disk-slow", 500), _NO_ELECTION, 40),
@@ -239,23 +249,30 @@ class SceneRun(Run):
         return max(op.zxid for op in self.history.ops if op.answered) >> 32
 
     async def _ask_about(self, sick: int) -> None:
-        """Repeat `zkd status` on a healthy member until its verdict names the sick member."""
+        """Repeat `zkd status` on a healthy member until its verdict names the sick member and the
+        scene's cause."""
         if self.scene.is_control or not self.zkd:
             return
         struck = {sid for fault in self.played[-1].faults for link in fault.cuts for sid in link}
         healthy = min(self.site.places.keys() - struck - {sick})
 
-        async def codes() -> list[str]:
+        async def is_named() -> bool:
             config = self.site.servers[healthy].config
             printed = (await self.site.command(healthy, "status", config, "--json")).stdout
             with self.operator.journal.open("a") as journal:
                 journal.write(f"member {healthy}: zkd status\n{printed}\n")
             answer = json.JSONDecoder().raw_decode(printed, printed.index("{"))[0]
-            return sorted({one["code"] for one in answer["problems"] if one["member"] == sick})
+            codes = {one["code"] for one in answer["problems"] if one["member"] == sick}
+            self.figures.named = sorted(codes)
+            return self._is_named()
 
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.options.heals_within_s):
-                self.figures.named = await until_async(codes, FOREVER)
+                await until_async(is_named, FOREVER)
+
+    def _is_named(self) -> bool:
+        cause, named = self.scene.cause, self.figures.named
+        return cause in named if cause else bool(named)
 
     def judge(self) -> Result:
         result = super().judge()
@@ -263,8 +280,9 @@ class SceneRun(Run):
         result.violations += (f"sessions: client {mark.client}'s has expired" for mark in expired)
         if self.zkd:
             result.violations += (f"bound: {text}" for text in self.figures.misses(self.scene.must))
-            if not (self.figures.named or self.scene.is_control):
-                result.violations.append("verdict: no problem names the sick member")
+            if not (self._is_named() or self.scene.is_control):
+                wanted = self.scene.cause or "problem"
+                result.violations.append(f"verdict: no {wanted} names the sick member")
         return result
 
 

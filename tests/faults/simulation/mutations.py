@@ -46,7 +46,8 @@ from zkd.zab.peer import QuorumPeer
 from zkd.zab.sessions import leases, resumption
 from zkd.zab.sessions.leases import NEVER, Leases
 from zkd.zab.standing_aside import StandingAside
-from zkd.zab.state import DiskWatch, PeerState
+from zkd.zab.state import PeerState
+from zkd.zab.waits import Waits
 
 Patch = tuple[Any, str, Any]
 
@@ -340,7 +341,7 @@ def _offer_no_side_connection() -> list[Patch]:
 
 
 def _overlook_a_stalled_disk() -> list[Patch]:
-    return [(DiskWatch, "tick", lambda self, state, blocked: None)]
+    return [(Waits, "time_disk", lambda self, blocked: None)]
 
 
 def _never_stand_aside() -> list[Patch]:

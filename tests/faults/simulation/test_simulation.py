@@ -76,7 +76,7 @@ def test_all_seeds_hold_and_meet_whatever_can_happen() -> None:
 
 def test_members_may_change_meanwhile() -> None:
     """Also the leader, most voters at once, and while servers crash and networks break."""
-    seeds = 20
+    seeds = 30
     counts: Counter[str] = Counter()
     for seed in range(RECONFIGURED, RECONFIGURED + seeds):
         result = run(seed)

@@ -196,7 +196,7 @@ class FrontEnd:
         self._close_if(lambda one: not one.granted, "no session")
         if not self.group.election_wait_ms:
             self.close_all("election.wait is 0")
-        elif node.peer is not None and node.peer.disk.stalled:
+        elif node.peer is not None and node.peer.waits.disk_stalled:
             self.close_all("the disk is stalled")
         for connection in self.connections.values():
             connection.resuming = True

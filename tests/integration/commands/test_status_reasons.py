@@ -123,9 +123,14 @@ def test_a_stalled_disk_is_named_before_the_sync_limit(run_zkd: RunZkd) -> None:
     with Ensemble(3, syncLimit=1000, initLimit=1000) as ensemble:
         leader = ensemble.leader()
         client, follower = ensemble.client(leader), ensemble.servers[leader % 3 + 1]
+
+        def fails_and_names_it() -> bool:
+            status, text = run_zkd("status", follower.hosts, "--json")
+            return status == 1 and "member_disk_slow" in text
+
         with still(follower, "storage"):
             client.create("/waits")
-            shown(run_zkd, follower, "disk_stalled")
+            until(fails_and_names_it, why=lambda: run_zkd("status", follower.hosts))
         assert run_zkd("status", follower.hosts, "--wait", "30")[0] == 0
 
 

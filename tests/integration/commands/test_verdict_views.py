@@ -80,22 +80,29 @@ def test_every_view_has_the_problems_of_another_member(scene: Scene, run_zkd: Ru
     failing = "echo hunter2 >&2; exit 1 # {name}"
     assert run_zkd("backup", "--data", scene.sick.data_dir, "--put", failing)[0] != 0
     scene.all_name(run_zkd, "backup_failed")
-    assert "hunter2" in until(lambda: run_zkd("status", scene.sick.hosts)[1])
+    until(lambda: "hunter2" in run_zkd("status", scene.sick.hosts)[1])
     assert "hunter2" not in json.dumps(scene.overview()) + run_zkd("status", scene.own.hosts)[1]
 
     with still(scene.sick, "frontend 1"):
         scene.all_name(run_zkd, "process_silent")
 
+    def overview_leads_with_the_risk() -> bool:
+        found = scene.overview()
+        first = [one["code"] for one in found["problems"][:1]]
+        return (first, found["members"][scene.sick_id - 1]["role"]) == (["quorum_at_risk"], "down")
+
+    def succeeds_and_names_it(command: str) -> bool:
+        status, text = run_zkd(command, scene.own.hosts)
+        return status == 0 and f"Server {scene.sick_id}" in text
+
     with still(scene.sick):
         scene.all_name(run_zkd, "member_down")
-        found = scene.overview()
-        assert found["problems"][0]["code"] == "quorum_at_risk"
-        assert found["members"][scene.sick_id - 1]["role"] == "down"
+        until(overview_leads_with_the_risk, why=scene.overview)
         for command in ("status", "doctor"):
-            status, text = until(
-                lambda c=command: (done := run_zkd(c, scene.own.hosts))[0] == 0 and done
+            until(
+                lambda c=command: succeeds_and_names_it(c),
+                why=lambda c=command: run_zkd(c, scene.own.hosts),
             )
-            assert (status, f"Server {scene.sick_id}" in text) == (0, True), text
 
 
 def test_a_hung_admin_process_is_not_a_dead_member_if_the_leader_gives_no_report(
@@ -119,6 +126,18 @@ def test_every_view_names_a_slow_disk(
         scene.all_name(run_zkd, "member_disk_slow")
     finally:
         writer.stop()
+
+
+def test_every_view_names_a_stalled_disk_on_which_the_admin_process_hangs_too(
+    scene: Scene, run_zkd: RunZkd
+) -> None:
+    client = scene.ensemble.client(scene.ensemble.leader())
+    with still(scene.sick, "admin"):
+        with still(scene.sick, "storage"):
+            client.create("/waits")
+            until(lambda: "member.disk_stalled" in scene.sick.log.read_text())
+            scene.all_name(run_zkd, "member_disk_slow")
+        until(lambda: "member_disk_slow" not in json.dumps(scene.overview()["problems"]))
 
 
 def test_every_view_names_a_member_that_pauses(scene: Scene, run_zkd: RunZkd) -> None:

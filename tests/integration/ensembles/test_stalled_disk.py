@@ -9,13 +9,13 @@ from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import four_letters
-from zkd.zab.state import DISK_STALLED
+from zkd.zab.waits import DISK_STALLED
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "observer"])
 def test_a_member_whose_storage_stands_still_steps_back_and_returns(role: str) -> None:
     with Ensemble(3, int(role == "observer"), syncLimit=10) as ensemble:
-        sid = next(sid for sid, mode in ensemble.modes().items() if mode == role)
+        sid = next(sid for sid in ensemble.servers if ensemble.role(sid) == role)
         server = ensemble.servers[sid]
         others = [other for other in (1, 2, 3) if other != sid]
         writer = Writer(ensemble.client(*others))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.base.jute.election import ASK, OUT, TRIP_BYTES, Doubt, Trip, is_notification
+from tests.unit.zab.role_support import OLD, SYNC_LIMIT, TICK, Stepped, txns
+from zkd.base.jute.election import ASK, OUT, TRIP_BYTES, Doubt, Trip, WaitReport, is_notification
 from zkd.base.jute.quorum import BeatWaits, beat, read_beat, read_beat_waits
 from zkd.zab.health import PATIENCE_MS, Wait, is_late
+from zkd.zab.waits import Waits
 
 
 def figure_after(waits_ms):
@@ -58,3 +60,42 @@ def test_a_trip_is_taken_for_nothing_else(kind, is_large):
     assert (Trip.read(data), len(data) == TRIP_BYTES) == (trip, is_large)
     assert (Doubt.read(data), is_notification(data)) == (None, False)
     assert Trip.read(data[:20]) is None
+
+
+def test_a_wait_report_is_taken_for_nothing_else():
+    data = WaitReport(20_000, 300).encode()
+    assert (WaitReport.read(data), WaitReport.read(data[:-1])) == ((20_000, 300), None)
+    assert (Doubt.read(data), Trip.read(data), is_notification(data)) == (None, None, False)
+
+
+@pytest.mark.parametrize(
+    ("blocked", "committed", "logged", "stalls"),
+    [(True, 3, 3, True), (False, 3, 3, False), (False, 5, 4, True), (False, 5, 5, False)],
+)
+def test_a_disk_stalls_if_one_write_takes_longer_than_sync_limit(
+    blocked, committed, logged, stalls
+):
+    state = Stepped(1).state
+    waits = Waits(state)
+    assert not waits.disk_stalled
+    state.append(txns(OLD + 9))
+    state.commit(OLD + committed)
+    waits.time_disk(blocked=blocked)
+    state.positions.log(OLD + logged)
+    for elapsed_ms in (10 * SYNC_LIMIT, TICK, TICK, TICK, TICK - 1, 1, 1):  # a pause is one tick
+        assert not waits.disk_stalled
+        state.now_ms += elapsed_ms
+        waits.time_disk(blocked=blocked)
+    assert waits.disk_stalled == stalls
+    state.positions.reset(OLD)
+    waits.time_disk(blocked=False)
+    assert not waits.disk_stalled
+
+
+def test_an_idle_disk_is_not_timed():
+    server = Stepped(1, committed=OLD + 3)
+    waits = Waits(server.state)
+    for ticks in range(8):
+        server.at(ticks * TICK)
+        waits.time_disk(blocked=ticks > 0)
+        assert waits.disk_stalled == (ticks == 7)

@@ -612,7 +612,7 @@ def test_a_successor_with_a_slow_disk_gives_up_its_appointment(
     assert [output for _ in range(ticks) for output in server.wait(TICK)] == []
     assert bool(server.told(2, round=their_round)) == (ticks < 7)
     server.step(i.Appended(NEW + 1))
-    assert (server.peer.election.searching, server.peer.disk.stalled) == (not holds, False)
+    assert (server.peer.election.searching, server.peer.waits.disk_stalled) == (not holds, False)
 
 
 def appointments(outputs):
@@ -670,7 +670,7 @@ def test_a_leader_outside_its_member_list_retires_once_in_a_while():
 def stall(server, *events):
     """Let the time for a disk's write run out, and return the outputs of the last tick."""
     for _ in range(7):
-        assert not server.peer.disk.stalled
+        assert not server.peer.waits.disk_stalled
         outputs = server.step(*events, i.Tick(), after_ms=TICK)
     return outputs
 
@@ -694,13 +694,16 @@ def test_a_stall_does_not_replace_the_reason_of_a_role_that_has_ended():
     server = Peer().follow().writing()
     server.hear(MAIN, (Kind.COMMIT, NEW + 1))
     closed, warned, _ = [output for ms in [0] + 6 * [TICK] for output in server.wait(ms)]
-    assert (server.peer.disk.stalled, closed) == (True, o.Close(MAIN, warned.role_over, dead=True))
+    assert (server.peer.waits.disk_stalled, closed) == (
+        True,
+        o.Close(MAIN, warned.role_over, dead=True),
+    )
 
 
 def test_a_disk_for_which_nobody_waits_does_not_stall():
     for server in Peer(), Peer().follow().writing():
         stall(server, i.Receiving(MAIN))
-        assert not server.peer.disk.stalled
+        assert not server.peer.waits.disk_stalled
 
 
 def test_a_learner_halts_rather_than_lose_commits():

@@ -449,7 +449,7 @@ def test_a_leader_remembers_a_voter_that_gave_it_up_early(round_: int, leads: bo
 def test_an_appointment_ends_if_the_disk_stalls() -> None:
     hand = follower(settings=PROMPT, identity=OURS)
     hand.packets(1, (Kind.PROPOSAL, (1 << 32) + 1, b"body", None), vote_for(1))
-    while not hand.peer.disk.stalled:
+    while not hand.peer.waits.disk_stalled:
         hand.tick(1000)
     hand.disk()
     assert hand.peer.election.searching

@@ -289,6 +289,24 @@ def test_a_late_follower_sends_its_clients_away_and_keeps_its_vote(fault):
     assert roles(group) == before
 
 
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_follower_that_pauses_before_its_heartbeats_begin_sends_its_clients_away(fails):
+    group = healthy()
+    node, connect = group.nodes[1], group.network.connect
+    group.network.connect = lambda *ends, side=False: side or connect(*ends)
+    node.crash()
+    node.start()
+    assert group.run(5000, group.all_serve)
+    if fails:
+        node.feed(i.ConnectFailed("the connection attempt timed out"))
+    for _ in range(7):
+        node.stall(900)
+        write_for(group, 1000, at=2)
+    assert (node.peer.role.heartbeats, is_late(group, 1)) == (None, True)
+    write_for(group, 5000, at=2)
+    assert not is_late(group, 1)
+
+
 def test_a_follower_admits_clients_when_it_keeps_up_again():
     group = healthy()
     delay(group, 1)

@@ -98,10 +98,10 @@ def test_a_stalled_server_is_silent_in_elections_until_its_disk_answers() -> Non
     hand = leader_of_two()
     commit_without_own_disk(hand)
     outputs = wait(hand, 4 * WITHIN_MS, 1, 2) + hand.feed(LOOKS)
-    assert hand.peer.disk.stalled
+    assert hand.peer.waits.disk_stalled
     assert not of(outputs, o.Notify)
     assert {one.notification.zxid for one in of(hand.disk(), o.Notify)} == {FIRST}
-    assert not hand.peer.disk.stalled
+    assert not hand.peer.waits.disk_stalled
 
 
 @pytest.mark.parametrize(("share", "stays"), [(1, True), (4, False)])

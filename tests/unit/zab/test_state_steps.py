@@ -16,8 +16,6 @@ from role_support import (
     OLD,
     PROVISIONAL,
     SERVED,
-    SYNC_LIMIT,
-    TICK,
     Stepped,
     configuration,
     reconfig,
@@ -38,7 +36,7 @@ from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.progress import DiskMarks, merged, owner_of, position
 from zkd.zab.quorum import verifier_of
 from zkd.zab.settings import StoredState, ZabSettings
-from zkd.zab.state import DiskWatch, PeerState
+from zkd.zab.state import PeerState
 
 PAIR = configuration(0, (1, 2))
 LOGGED, NEXT, LAST = (configuration(OLD + n, (1, 2, n + 3)) for n in (3, 4, 5))
@@ -340,35 +338,3 @@ def test_freshness_does_not_wait_for_the_start_of_an_epoch():
     for zxid, awaited in (OLD + 3, OLD + 3), (NEW, 0):
         state.mark(zxid, BEGAN)
         assert state.freshness.latest == (awaited, BEGAN)
-
-
-@pytest.mark.parametrize(
-    ("blocked", "committed", "logged", "stalls"),
-    [(True, 3, 3, True), (False, 3, 3, False), (False, 5, 4, True), (False, 5, 5, False)],
-)
-def test_a_disk_stalls_if_one_write_takes_longer_than_sync_limit(
-    blocked, committed, logged, stalls
-):
-    server, watch = Stepped(1), DiskWatch()
-    state = server.state
-    assert not watch.stalled
-    state.append(txns(OLD + 9))
-    state.commit(OLD + committed)
-    watch.tick(state, blocked=blocked)
-    state.positions.log(OLD + logged)
-    state.commit(OLD + 9)
-    for elapsed_ms in (10 * SYNC_LIMIT, TICK, TICK, TICK, TICK - 1, 1, 1):  # a pause is one tick
-        assert not watch.stalled
-        state.now_ms += elapsed_ms
-        watch.tick(state, blocked=blocked)
-    assert watch.stalled == stalls
-    state.positions.reset(OLD)
-    watch.tick(state, blocked=False)
-    assert not watch.stalled
-
-
-def test_an_idle_disk_is_not_timed():
-    server, watch = Stepped(1, committed=OLD + 3), DiskWatch()
-    for ticks in range(8):
-        watch.tick(server.at(ticks * TICK).state, blocked=ticks > 0)
-        assert watch.stalled == (ticks == 7)

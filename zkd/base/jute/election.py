@@ -61,6 +61,8 @@ the narrow links that writes would meet."""
 
 _TRIP = Struct(">4sBqqqq")
 _TRIP_MARK = b"trip"
+_WAIT_REPORT = Struct(">4sQQ")
+_WAIT_REPORT_MARK = b"wait"
 
 KEEP: Final = b"keep"
 """zkd's offer to use a connection that the lower ID has opened, and the answer that accepts it."""
@@ -238,6 +240,25 @@ class Trip(NamedTuple):
         if len(data) < _TRIP.size or not data.startswith(_TRIP_MARK):
             return None
         return cls(*_TRIP.unpack_from(data)[1:])
+
+
+class WaitReport(NamedTuple):
+    """zkd's message with the figures of its sender's own waits (`zkd/zab/health.py`). Release 1.3.0
+    drops it, because it is shorter than any notification."""
+
+    disk_ms: int
+    cpu_ms: int
+
+    def encode(self) -> bytes:
+        """Encode the message without its length."""
+        return _WAIT_REPORT.pack(_WAIT_REPORT_MARK, *self)
+
+    @classmethod
+    def read(cls, data: bytes) -> WaitReport | None:
+        """Decode a message without its length prefix; None if it is of another type."""
+        if len(data) != _WAIT_REPORT.size or not data.startswith(_WAIT_REPORT_MARK):
+            return None
+        return cls(*_WAIT_REPORT.unpack(data)[1:])
 
 
 def is_notification(message: bytes) -> bool:

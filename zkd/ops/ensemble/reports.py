@@ -2,7 +2,7 @@
 
 A report comes from the symptoms of a server that the caller has read itself, from the member's
 answer to the question `QUESTION`, or from both. Apache ZooKeeper answers no question, and zkd 1.3.0
-leaves out the gauges.
+leaves out the gauges. A slow member that does not answer still has the gauges of its disk and CPU.
 """
 
 from __future__ import annotations
@@ -100,10 +100,7 @@ def of_symptoms(sid: int | None, seen: Symptoms, *, is_asked: bool = True) -> Me
 
 def of_replies(replies: Replies) -> dict[int, MemberReport]:
     """Return the reports in the replies to `QUESTION`, by server ID."""
-    reports = {
-        sid: MemberReport(sid, silence=silence, is_connected=sid in replies.connected)
-        for sid, silence in replies.silent.items()
-    }
+    reports = {sid: _of_silent(sid, replies) for sid in replies.silent}
     clocks = replies.clocks_ahead_ms()
     for sid, answer in replies.answers.items():
         gauges = answer.get("gauges") or {}
@@ -118,6 +115,13 @@ def of_replies(replies: Replies) -> dict[int, MemberReport]:
             clock_ahead_ms=clocks.get(sid),
         )
     return reports
+
+
+def _of_silent(sid: int, replies: Replies) -> MemberReport:
+    report = MemberReport(sid, silence=replies.silent[sid], is_connected=sid in replies.connected)
+    if (waits := replies.waits.get(sid)) is None:
+        return report
+    return replace(report, gauges=Gauges(disk=waits.disk_ms / 1000, cpu=waits.cpu_ms / 1000))
 
 
 def joined(read: MemberReport, answered: MemberReport | None) -> MemberReport:

@@ -20,16 +20,20 @@ from zkd.zab.health import is_late
 
 HARMFUL_S: Final = 1.0
 """A slow member is critical if the writes that depend on it take this long."""
+STALLED_S: Final = 5.0
+"""A disk that takes this long is critical, whatever the others achieve. It is half the default
+syncLimit, after which the member leaves its role."""
 DISK, CPU, NETWORK = "disk", "cpu", "network"
 SLOW_CODES = {DISK: "member_disk_slow", CPU: "member_cpu_slow", NETWORK: "member_network_slow"}
 
 
 def slow_members(
-    gauges: Mapping[int, Gauges], leader: int | None, voters: Collection[int]
+    gauges: Mapping[int, Gauges], leader: int | None, voters: Collection[int], late: Collection[int]
 ) -> list[Problem]:
-    """Return a problem for each slow member. `gauges` has all members, by their IDs."""
+    """Return a problem for each slow member. `gauges` has all members, by their IDs. `late` has
+    the members that have sent their clients away."""
     causes = _slow_machines(gauges)
-    links = {} if leader is None or leader in causes else _link_waits(gauges, leader)
+    links = {} if leader is None or leader in causes else _link_waits(gauges, leader, late)
     followers = [wait for sid, wait in links.items() if sid in voters]
     of_all = []
     if len(followers) > 1 and is_late(round(min(followers) * 1000), 0):
@@ -59,12 +63,25 @@ def _slow_machines(gauges: Mapping[int, Gauges]) -> dict[int, tuple[str, float]]
         if one.cpu is not None and one.disk is not None
     }
     seconds = {sid: wait for sid, (_, wait) in waits.items()}
-    return {sid: cause for sid, cause in waits.items() if _stands_out(sid, seconds)}
+    return {
+        sid: cause
+        for sid, cause in waits.items()
+        if _stands_out(sid, seconds) or _has_stalled(*cause)
+    }
 
 
-def _link_waits(gauges: Mapping[int, Gauges], leader: int) -> dict[int, float]:
-    """Return the part of each learner's round trip that no pause explains."""
-    trips, paused = gauges[leader].round_trips, gauges[leader].cpu or 0
+def _has_stalled(part: str, wait_s: float) -> bool:
+    return part == DISK and wait_s >= STALLED_S
+
+
+def _link_waits(
+    gauges: Mapping[int, Gauges], leader: int, late: Collection[int]
+) -> dict[int, float]:
+    """Return the part of each learner's round trip that no pause explains. A loaded leader records
+    no round trips, but the wait of a late learner includes its own."""
+    trips, paused = dict(gauges[leader].round_trips), gauges[leader].cpu or 0
+    for sid in late:
+        trips[str(sid)] = max(trips.get(str(sid), 0), gauges[sid].write or 0)
     return {
         sid: max(0, trips[str(sid)] - paused - (one.cpu or 0))
         for sid, one in gauges.items()
@@ -81,7 +98,7 @@ def _problem(
 ) -> Problem:
     wait = _shown(wait_s)
     if part == DISK:
-        cause, action = f"its disk: a write is durable after {wait}", "Check its disk."
+        cause, action = f"its disk: a write waits {wait} for it", "Check its disk."
     elif part == CPU:
         cause = f"its CPU: its peer process pauses for {wait}"
         action = "Check its CPU load, its CPU limit and its swap."
@@ -95,5 +112,5 @@ def _problem(
     text = f"{who or f'Server {sid} is slower than the others'}. The likely cause is {cause}."
     affected = gauges.values() if sid == leader else [gauges[sid]]
     is_harmful = any((one.write or 0) >= HARMFUL_S for one in affected)
-    severity = CRITICAL if is_harmful else WARNING
+    severity = CRITICAL if is_harmful or _has_stalled(part, wait_s) else WARNING
     return Problem(severity, SLOW_CODES[part], text, action, "slow-writes", sid)

@@ -13,7 +13,7 @@ from typing import Final
 
 from zkd.config.servers import Membership
 from zkd.ops.ensemble.reports import MemberReport
-from zkd.ops.ensemble.slow_members import SLOW_CODES, slow_members
+from zkd.ops.ensemble.slow_members import CPU, NETWORK, SLOW_CODES, slow_members
 from zkd.ops.ensemble.strength import strength_of
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.health import LAG_MAX
@@ -47,7 +47,7 @@ class Verdict:
 
     @property
     def unknown(self) -> list[int]:
-        """The members whose own problems are not known, such as those of Apache ZooKeeper."""
+        """The members whose own problems are not known, such as Apache ZooKeeper members."""
         unheard = (one for one in self.members if one.serving is None)
         return [one.id for one in unheard if one.id is not None]
 
@@ -90,8 +90,9 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
     members = {sid: _completed(by_id[sid], leader, voters, running) for sid in sorted(by_id)}
     leader_id = None if leader is None else leader.id
     gauges = {sid: one.gauges for sid, one in members.items()}
+    late = [sid for sid, one in members.items() if one.reason.code == LATE.code]
     compared = [
-        *slow_members(gauges, leader_id, voters or members),
+        *slow_members(gauges, leader_id, voters or members, late),
         *_of_leader(members, leader_id, membership),
     ]
     found = [
@@ -102,6 +103,7 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
     ]
     if leader is not None and any(problem.member in (leader_id, None) for problem in compared):
         found = [one for one in found if not _is_due_to(leader, one)]
+    found = [one for one in found if not _is_missed_probe(one, compared)]
     if _has_replaced_leader(found):  # the samples may still have that leader's writes
         found = [one for one in found if one.code != "writes_slow"]
     return Verdict(list(members.values()), sorted(found, key=lambda one: one.severity != CRITICAL))
@@ -193,7 +195,7 @@ def _lost_link(members: Mapping[int, MemberReport]) -> str:
 
 
 def _lost_quorum(members: Mapping[int, MemberReport], listed: Membership) -> str:
-    """Return a sentence about the voters that are down, if the others are no quorum."""
+    """Return a sentence about the voters that are down, if the others cannot form a quorum."""
     voters = {line.id for line in listed.voters()}
     down = [sid for sid, one in members.items() if one.role == DOWN and sid in voters]
     if not down or _has_leader(members) or _has_quorum(listed, down):
@@ -208,7 +210,7 @@ def _has_leader(members: Mapping[int, MemberReport]) -> bool:
 def _of_leader(
     members: Mapping[int, MemberReport], leader: int | None, listed: Membership
 ) -> Iterator[Problem]:
-    """Blame the leader if so many members have trouble with it that the rest are no quorum."""
+    """Blame the leader if the members that have no trouble with it cannot form a quorum."""
     if leader is None or not listed.servers:
         return
     troubled = [
@@ -235,6 +237,13 @@ def _is_due_to(leader: MemberReport, problem: Problem) -> bool:
     if problem.code == "member_not_serving":
         return problem.reason_code in _LACKS_LEADER
     return problem.code in ("member_lags", "writes_slow")
+
+
+def _is_missed_probe(problem: Problem, compared: Sequence[Problem]) -> bool:
+    """Whether a port seems closed at a member that pauses, or whose link is slow."""
+    causes = SLOW_CODES[CPU], SLOW_CODES[NETWORK]
+    slow = (one.member for one in compared if one.code in causes)
+    return problem.code == "port_unreachable" and problem.member in slow
 
 
 def _has_replaced_leader(found: Sequence[Problem]) -> bool:

@@ -23,6 +23,7 @@ from zmq import ZMQError
 from zkd.base.bus.queries import AskMembers, Reply
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
+from zkd.base.jute.election import WaitReport
 from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Silence, pack_question, read_answer
 from zkd.ops.local.member_shapes import fault_of
 from zkd.ops.local.processes import asking, living, not_running
@@ -46,6 +47,8 @@ class Replies:
     silent: dict[int, Silence] = field(default_factory=dict)
     connected: frozenset[int] = frozenset()
     """The silent members to which the server on this machine has an election connection."""
+    waits: dict[int, WaitReport] = field(default_factory=dict)
+    """What the silent members that are slow have last reported, without being asked."""
 
     def silent_json(self) -> list[dict[str, Any]]:
         """The value of the JSON field `silent_members`."""
@@ -157,7 +160,9 @@ def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Repl
         if query.only is None or sid in query.only:
             (replies.silent if isinstance(result, Silence) else replies.answers)[sid] = result
     connected = frozenset((peer or {}).get("connected", ()))
-    return replace(replies, connected=connected.intersection(replies.silent))
+    reported = (peer or {}).get("waits", {})
+    waits = {sid: WaitReport(*reported[sid]) for sid in replies.silent if sid in reported}
+    return replace(replies, connected=connected.intersection(replies.silent), waits=waits)
 
 
 def _read(body: bytes) -> Any:

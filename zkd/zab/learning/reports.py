@@ -98,6 +98,8 @@ class SessionReports:
         self._upstream = upstream
         self._offer = offer if state.settings.side_connections else None
         """The leader's token for the second (side) connection; None if none will be opened."""
+        self.is_offered = bool(self._offer)
+        """The leader has offered a side connection, whether or not it could be opened."""
         self.side: int | None = None
         self.side_lost_ms: int | None = None
         self.full_member: int | None = None

@@ -9,6 +9,7 @@ import pytest
 
 from tests.harness.errors import assert_facts
 from zkd.base.errors import Reason
+from zkd.base.jute.election import WaitReport
 from zkd.config.servers import parse_membership
 from zkd.ops.ensemble.reports import PROBLEMS_MAX, MemberReport, of_replies, of_symptoms
 from zkd.ops.ensemble.verdict import Verdict, judge
@@ -165,6 +166,30 @@ def test_the_slow_member_is_named_with_the_cause(
     assert (found.code, found.member, found.severity) == (code, sid, severity)
 
 
+@pytest.mark.parametrize(
+    ("report", "code"),
+    [(WaitReport(20_000, 0), "member_disk_slow"), (WaitReport(2000, 7000), "member_cpu_slow")],
+)
+def test_a_slow_member_that_cannot_answer_is_named_with_its_cause(
+    report: WaitReport, code: str
+) -> None:
+    silent = of_replies(Replies(1, silent={2: TIMEOUT}, waits={2: report}))[2]
+    assert named(silent, leader("0 7")) == [(code, 2), ("member_silent", 2)]
+    assert (code, 2) in named(silent, member(3, {"zkd_follower_lag_txns": {"1": 0}}))
+
+
+def test_a_late_member_knows_its_link_if_the_leader_is_too_busy_to_time_it() -> None:
+    late = member(2, waits="2 0 0", serving=False, reason=LATE)
+    assert ("member_network_slow", 2) in named(late, leader("0 0"))
+
+
+def test_a_probe_that_a_slow_member_has_missed_shows_no_closed_port() -> None:
+    own = member(1, complaints=[Complaint("port_unreachable", "no answer", 2)])
+    assert named(own, member(2, waits="0 0 2")) == [("member_cpu_slow", 2)]
+    assert named(own, leader("0 1")) == [("member_network_slow", 2)]
+    assert ("port_unreachable", 2) in named(own, member(2, waits="0 2 0"))
+
+
 @pytest.mark.parametrize("waits", [("1 0.5 0", "1 0.3 0", "1 0.6 0"), ("2 1 1", "2 2 2", "3 1 1")])
 def test_nobody_is_blamed_if_all_are_slow(waits: tuple[str, str, str]) -> None:
     followers = member(1, waits=waits[0]), member(2, waits=waits[1])
@@ -173,6 +198,13 @@ def test_nobody_is_blamed_if_all_are_slow(waits: tuple[str, str, str]) -> None:
 
 def test_one_member_with_gauges_has_nobody_to_be_compared_with() -> None:
     assert named(member(1, waits="1 1 0"), member(2, waits=""), member(3, waits="")) == []
+
+
+@pytest.mark.parametrize("of_others", ["", "0 6 0"])
+def test_a_stalled_disk_is_critical_without_a_comparison(of_others: str) -> None:
+    others = (member(sid, waits=of_others) for sid in (2, 3))
+    [found] = verdict(member(1, waits="0 5 0"), *others).of(1)
+    assert (found.code, found.severity) == ("member_disk_slow", "critical")
 
 
 def test_the_followers_of_a_sick_leader_are_not_blamed() -> None:

@@ -133,17 +133,22 @@ def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member
     assert proposed() == [[last + 1]], "a quorum has them, its own disk does not"
 
 
-def test_a_leader_proposes_a_gathering_batch_if_no_client_comes_back(member: Member) -> None:
+def test_a_leader_proposes_a_gathering_batch_if_no_client_comes_back(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
     member.lead()
+    now = time.monotonic()
+    for module in ("clients.service", "driver"):
+        monkeypatch.setattr(f"zkd.server.peer.member.{module}.monotonic", lambda: now)
     member.asks((5, 0, bus.NEW_SESSION, (10000, [])), (6, 0, bus.NEW_SESSION, (10000, [])))
     member.carriers.take(o.SendProposals)
     link = member.parts.frontends.links[FRONT_END]
     member.service.role.handle(link, [(5, 1, Op.CREATE, NODE)])
-    time.sleep(GATHER_MAX_S)  # a slow commit makes the wait for clients long
+    now += GATHER_MAX_S  # a slow commit makes the wait for clients long
     member.packets((Kind.ACK, EPOCH + 1, None, None), (Kind.ACK, EPOCH + 2, None, None))
     member.stores()
     assert not member.carriers.take(o.SendProposals)
-    time.sleep(GATHER_MAX_S)
+    now += GATHER_MAX_S
     (timer,) = member.loop.later
     timer()
     assert [len(output.txns) for output in member.carriers.take(o.SendProposals)] == [1]

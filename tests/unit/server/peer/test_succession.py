@@ -11,7 +11,7 @@ from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab.electing.votes import Vote
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning.learner import Learner
-from zkd.zab.state import DISK_STALLED
+from zkd.zab.waits import DISK_STALLED
 
 
 def role(leader, epoch, successor=None, over=""):

@@ -196,6 +196,7 @@ def test_a_member_that_does_not_run_is_not_reported(pair: Any, fate: str) -> Non
             if fate == "stopped":
                 await both.stop_two()
                 await until_async(lambda: not both.one.election.connected())
+                await both.rounds(2)  # a slow `stop_two` blocks the ports of a member that runs
             else:
                 for connection in both.two.election.connections:
                     connection.wait()

@@ -9,8 +9,8 @@ parts of this map. Each entry imports only those below it:
     coordination/   what members agree on outside Zab: leader_move, succession, headroom, clickhouse
     health/         what keeps a member from serving: blockers, extent, divergence, lateness
     network/        executes the core's outputs for other servers: network, links, connector, ports,
-                    transfers; flow bounds their memory, questions relays operators' queries, and
-                    checks finds voters' closed ports and lost names
+                    transfers; flow bounds their memory, questions relays operators' queries, checks
+                    finds voters' closed ports and lost names, and wait_reports says who is slow
     persistence/    executes the core's writes: disk and loading for the log and the tree;
                     configurations, identity_file and progress_file for the files in dataDir
     roles/          leader, learner, read_only; resumption carries sessions into the next role

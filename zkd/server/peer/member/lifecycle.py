@@ -151,7 +151,7 @@ class Lifecycle:
         self.disk.tick()
         self._progress.tick(now)
         self.disk_stall.check(core, now)
-        if service.awaited and core is not None and (core.disk.stalled or core.abstains()):
+        if service.awaited and core is not None and (core.waits.disk_stalled or core.abstains()):
             service.dismiss()
         self._perhaps_read_only(now)
         if core is not None and self._validator.tree is not None:
@@ -368,7 +368,7 @@ class Lifecycle:
     def _role_over(self, *, keep: bool) -> None:
         """Stop serving clients, and close the quorum connections."""
         core = self._driver.core
-        is_sick = core is not None and (core.disk.stalled or core.aside.lasts)
+        is_sick = core is not None and (core.waits.disk_stalled or core.aside.lasts)
         self._succession.role_over(is_sick=is_sick)
         self._driver.role_over()
         self.confirmations.role_over()

@@ -100,12 +100,13 @@ class MemberProcess:
         self.flow = FlowControl(
             config, driver, parts.storage, parts.frontends, service, lifecycle.disk, network.links
         )
+        election = network.election
         self.questions = MemberQuestions(
-            config, parts.bus, network.election.port, lifecycle.identity.current
+            config, parts.bus, election.port, election.wait_reports, lifecycle.identity.current
         )
         self.releases = releases = MemberReleases(self.questions, parts.log)
         self.clickhouse = ClickHouseVoters(
-            config.my_id or 0, parts.log, driver, network.election, parts.frontends
+            config.my_id or 0, parts.log, driver, election, parts.frontends
         )
         self.status = MemberStatus(
             child, parts, sessions, driver, service, network, lifecycle, move, metrics, releases
@@ -332,6 +333,7 @@ class MemberProcess:
         self.lifecycle.tick(now)
         self.flow.tick(now)
         self.lateness.tick()
+        self._report_waits(now)
         if self.config.clickhouse_extensions:
             self.clickhouse.update(monotonic())
         if service.begun and now >= self._next_grant:
@@ -351,6 +353,11 @@ class MemberProcess:
         else:  # the role may be about to end, and an unproposed batch costs a reload of the tree
             service.submit()
         service.announce_to_storage()
+
+    def _report_waits(self, now: float) -> None:
+        core, reports = self.driver.core, self.network.election.wait_reports
+        if reports.is_due(now, None if core is None else core.waits):
+            reports.send(now, [sid for sid, _ in self.questions.connected()])
 
     def _expire_sessions(self, now: float) -> None:
         role = self.service.role

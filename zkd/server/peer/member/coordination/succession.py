@@ -6,7 +6,7 @@ from zkd.telemetry.metrics.instruments import Counter
 from zkd.zab.leading.leader import Leader
 from zkd.zab.learning.learner import Learner
 from zkd.zab.standing_aside import LATE
-from zkd.zab.state import DISK_STALLED
+from zkd.zab.waits import DISK_STALLED
 
 
 class Succession:

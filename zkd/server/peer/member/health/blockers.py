@@ -11,7 +11,6 @@ from typing import Final
 from zkd.base.attempts import Attempts
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import NO_REASON, Reason
-from zkd.base.units import duration
 from zkd.config import Config
 from zkd.server.peer.member.health.extent import describe
 from zkd.telemetry.logs import Log
@@ -19,7 +18,7 @@ from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.outputs import LeaderBelow, QuorumWiped, RoleChanged, Stranger
 from zkd.zab.peer import QuorumPeer
-from zkd.zab.state import DISK_STALLED
+from zkd.zab.waits import DISK_STALLED
 
 OTHER_ENSEMBLE: Final = "other_ensemble"
 REPORTED_MAX: Final = 100
@@ -30,8 +29,6 @@ _EMPTY_THE_WRONG_ONE: Final = (
     "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, and "
     "start it"
 )
-SLOW_DISK_MS: Final = 5000
-"""How long a commit waits for the disk before the status says so, whatever syncLimit is."""
 
 
 class ElectionLog:
@@ -331,14 +328,6 @@ class EpochConflict:
         return "This server can follow after the next leader change; see `zkd leader move --help`"
 
 
-def slow_disk(core: QuorumPeer) -> Reason:
-    """Return the reason of a member whose disk has stalled, but has not ended its role yet."""
-    if core.disk.waited_ms < SLOW_DISK_MS:
-        return NO_REASON
-    text = f"a write has waited {duration(core.disk.waited_ms)} for the disk of this server"
-    return Reason("disk_stalled", text)
-
-
 class DiskStall:
     """Logs when a stalled disk makes this member leave its role, and when the disk recovers."""
 
@@ -356,7 +345,7 @@ class DiskStall:
         """Log the start or the end of a disk stall. A stall continues while storage restarts."""
         if core is None:
             return
-        if core.disk.stalled and self._since is None:
+        if core.waits.disk_stalled and self._since is None:
             self._since = now
             self._log.error(
                 "member.disk_stalled",
@@ -364,6 +353,6 @@ class DiskStall:
                 mend="check the disk (dmesg, iostat), or write less; the member rejoins when the "
                 "disk has caught up",
             )
-        elif not core.disk.stalled and self._since is not None:
+        elif not core.waits.disk_stalled and self._since is not None:
             self._log.info("member.disk_answers", seconds=round(now - self._since, 1))
             self._since = None

@@ -30,6 +30,7 @@ from zkd.server.peer.member.network.connector import LeaderConnector
 from zkd.server.peer.member.network.links import QuorumLinks
 from zkd.server.peer.member.network.ports import LearnerPorts
 from zkd.server.peer.member.network.transfers import SyncTransfers
+from zkd.server.peer.member.network.wait_reports import WaitReports
 from zkd.server.peer.member.persistence.configurations import Configurations
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import PurgeHolds
@@ -63,6 +64,7 @@ class ElectionChannel:
         members = settings.election_addresses(configurations.servers())
         own = settings.election_settings(config, security)
         self.port = ElectionNet(loop, own, members, self, random.Random())
+        self.wait_reports = WaitReports(config, self.port)
         self.with_clickhouse: dict[int, bool] = {}
         """By server, whether its last notification has stated `clickhouse.extensions`."""
         self.probed: set[int] = set()
@@ -77,7 +79,12 @@ class ElectionChannel:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """Pass a vote, or a message about the leader's health, to the Zab core; drop the rest."""
+        """Pass a vote, or a message about the leader's health, to the Zab core. Keep a member's
+        report of its waits, and drop the rest."""
+        report = votes.WaitReport.read(message)
+        if report is not None:
+            self.wait_reports.received(sid, report)
+            return
         doubt = votes.Doubt.read(message)
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))

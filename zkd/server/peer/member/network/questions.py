@@ -23,6 +23,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import WireNotification
 from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
 from zkd.config import Config
+from zkd.server.peer.member.network.wait_reports import WaitReports
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.questions import Askers, Asking, Then
 from zkd.zab import identities
@@ -43,11 +44,17 @@ class MemberQuestions:
     """Sends local queries to the other members, and their queries to the local admin process."""
 
     def __init__(
-        self, config: Config, bus: Bus, port: ElectionNet, identity: Callable[[], EnsembleIdentity]
+        self,
+        config: Config,
+        bus: Bus,
+        port: ElectionNet,
+        wait_reports: WaitReports,
+        identity: Callable[[], EnsembleIdentity],
     ) -> None:
         self._config = config
         self._bus = bus
         self._port = port
+        self._wait_reports = wait_reports
         self._identity = identity
         self._members: dict[int, Asking] = {}
         self._admin: Outbox | None = None
@@ -66,8 +73,13 @@ class MemberQuestions:
 
         def reply_if_complete() -> None:
             if len(bodies) == len(asked):
-                connected = list(filter(self._port.is_alive, asked))
-                reply = {"server_id": self._config.my_id, "bodies": bodies, "connected": connected}
+                slow = self._wait_reports.of_slow_members()
+                reply = {
+                    "server_id": self._config.my_id,
+                    "bodies": bodies,
+                    "connected": list(filter(self._port.is_alive, asked)),
+                    "waits": {sid: list(report) for sid, report in slow.items()},
+                }
                 self._bus.reply(message, reply)
 
         def take(sid: int, body: bytes) -> None:

@@ -19,7 +19,7 @@ from zkd.server.peer.member.clients.service import ClientService
 from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.member.coordination.leader_move import LeaderMove
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.health.blockers import election_blocker, slow_disk
+from zkd.server.peer.member.health.blockers import election_blocker
 from zkd.server.peer.member.lifecycle import Lifecycle
 from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network.network import Network
@@ -345,7 +345,7 @@ class MemberStatus:
         if core is None:
             return Reason("storage_starting", "the storage process is opening the data")
         if self._service.leads and not self._config.leader_serves:
-            return stall if (stall := slow_disk(core)).code else LEADER_ONLY
+            return LEADER_ONLY
         has_joined = self._service.begun and not self._is_read_only()
         election = NO_REASON if has_joined else election_blocker(core)
         rejection = self._network.election.port.rejection() if lifecycle.looking else ""
@@ -355,7 +355,7 @@ class MemberStatus:
             return election
         if lifecycle.conflict.reason.code and not is_long_election(lifecycle):
             return lifecycle.conflict.reason
-        return slow_disk(core) if has_joined else why_not_joined(core, lifecycle, self._network)
+        return NO_REASON if has_joined else why_not_joined(core, lifecycle, self._network)
 
     def _ensemble(self, *, forget: bool) -> dict[str, Any]:
         core = self._driver.core
