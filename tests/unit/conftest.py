@@ -1,6 +1,6 @@
 """Folders in memory where there are any: these tests kill processes, not machines, so nothing in
 them depends on a disk, and thousands of fsyncs would only slow them down. An example of Hypothesis
-that takes long tells of the machine, so it has no time limit."""
+that takes long tells of the machine, so it has no time limit. Each run draws the same examples."""
 
 from __future__ import annotations
 
@@ -12,9 +12,15 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
-settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "patient", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("patient")
+# Hypothesis also draws the constants of each module that the process has imported so far. Examples
+# would then depend on the tests that ran before, and no setting turns that off.
+providers.is_local_module_file = lambda _: False
 
 MEMORY = Path("/dev/shm")
 

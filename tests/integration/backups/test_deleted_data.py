@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 from tests.harness.ensemble import Ensemble
+from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.testing import Server
 
@@ -64,6 +65,7 @@ def test_one_snapshot_removes_deleted_data_from_all_members(
     with Ensemble(3) as ensemble:
         leader = ensemble.servers[ensemble.leader()]
         write_and_delete(leader)
+        until(lambda: all(map(holders, ensemble.servers.values())))  # a follower can be behind
         assert run_zkd("snapshot", "--data", leader.data_dir, "--output", tmp_path / "now")[0] == 0
         for server in ensemble.servers.values():
             server.stop()

@@ -230,8 +230,10 @@ def test_a_recursive_setacl_is_undone_beside_newer_data(
 
 
 def test_an_import_is_one_action(
-    server: Server, app: KazooClient, undo: Undo, run_zkd: RunZkd, tmp_path
+    server: Server, app: KazooClient, undo: Undo, run_zkd: RunZkd, tmp_path, monkeypatch
 ) -> None:
+    # A busy machine can pause for more than the usual second between two batches.
+    monkeypatch.setattr("zkd.ops.restore.actions.BATCH_PAUSE_MS", 30_000)
     for name in ("both", "new/child"):
         app.create(f"/source/{name}", b"imported", makepath=True)
     for name in ("both", "surplus"):

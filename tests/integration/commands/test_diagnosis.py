@@ -306,8 +306,13 @@ def test_the_timelines_of_members_show_an_election(run_zkd: RunZkd) -> None:
             return [one for one in finished if one["role"] == "leading"]
 
         old = until(leaders)[-1]
-        shown = answer(run_zkd, "top", ensemble.hosts)["members"]
-        assert [one["id"] for one in shown if one["role"] == "leader"] == [old["leader"]]
+
+        def leading_in_top() -> list[int]:
+            """A member that answers late has no role there."""
+            shown = answer(run_zkd, "top", ensemble.hosts)["members"]
+            return [one["id"] for one in shown if one["role"] == "leader"]
+
+        assert until(leading_in_top) == [old["leader"]]
         ensemble.members[old["leader"]].stop()
         new = until(lambda: [one for one in leaders() if one["epoch"] > old["epoch"]])[0]
         assert new["leader"] != old["leader"]

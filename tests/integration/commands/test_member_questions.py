@@ -108,10 +108,18 @@ def test_one_address_leads_to_all_members_of_its_host(
 ) -> None:
     status, text = run_zkd("ensemble", "remove", 3, "-s", servers[1].hosts, "--plan")
     assert status == 0, text
-    status, text = run_zkd("top", "--once", "-i", "0.2", "--json", servers[1].hosts)
-    found = {one["server"]: one["role"] for one in json.loads(text)["members"]}
-    assert list(found) == [one.hosts for one in servers.values()]
-    assert sorted(found.values()) == ["follower", "leader", "observer"]
+
+    def roles() -> dict[str, str]:
+        """A member that answers late has no role."""
+        text = run_zkd("top", "--once", "-i", "0.2", "--json", servers[1].hosts)[1]
+        return {one["server"]: one["role"] for one in json.loads(text)["members"]}
+
+    def are_shown() -> bool:
+        found = roles()
+        has_all = list(found) == [one.hosts for one in servers.values()]
+        return has_all and set(found.values()) == {"follower", "leader", "observer"}
+
+    until(are_shown, why=roles)
 
 
 def test_the_overview_has_the_load_of_members_without_client_ports(three: Ensemble) -> None:

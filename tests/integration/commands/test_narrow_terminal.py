@@ -72,7 +72,7 @@ def test_lines_fit_and_no_word_is_divided(command: str, config: Path, run_zkd: R
 
 
 def test_a_long_event_continues_below(config: Path, server: Server) -> None:
-    first, second = on_terminal("timeline", config, columns=70)[1][:2]
+    first, second = on_terminal("timeline", config, "--kind", "server", columns=70)[1][:2]
     assert (first.split()[-2:], second) == (["started", "on"], f"    port {server.port}")
 
 

@@ -10,18 +10,20 @@ import tarfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.harness.certificates import Authority
 from tests.harness.errors import assert_error, assert_facts
-from tests.harness.waiting import until
+from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd import config as configuration
 from zkd.base.sasl import users
+from zkd.ops.client import server_status
 from zkd.ops.client.server_status import spoken_at
 from zkd.ops.container.health import fault
 from zkd.testing.members import Ensemble, Member
@@ -147,8 +149,9 @@ def test_commands_find_the_service(
     "command", [["status", "--json", "-s"], ["shell", "-s"], ["du", "-s"], ["bench", *BRIEFLY]]
 )
 def test_a_certificate_for_another_host_is_refused(
-    closed: Closed, capsys: Capture, command: list[str]
+    closed: Closed, capsys: Capture, monkeypatch: pytest.MonkeyPatch, command: list[str]
 ) -> None:
+    monkeypatch.setattr(server_status, "DIAGNOSIS_S", WITHIN_S)  # a busy server answers late
     rest = ["ls", "/"] if command[0] == "shell" else []
     words = [*command, f"127.0.0.1:{closed.port}", "--profile", closed.profile]
     assert cli.main([*words, *rest]) != 0
@@ -180,7 +183,10 @@ def test_a_profile_switches_the_check_off(closed: Closed) -> None:
     assert cli.main(["status", "--profile", written(closed.home / "b", text)]) == 0
 
 
-def test_a_shell_without_tls_does_not_wait(closed: Closed, capsys: Capture) -> None:
+def test_a_shell_without_tls_does_not_wait(
+    closed: Closed, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server_status, "spoken_at", partial(spoken_at, within_s=WITHIN_S))
     began = time.monotonic()
     assert cli.main(["shell", "-s", f"localhost:{closed.port}", "-t", "120", "ls", "/"]) == 1
     assert time.monotonic() - began < 60

@@ -32,8 +32,8 @@ def test_a_background_process_is_not_awaited_and_can_still_write(tmp_path: Path)
 
 
 def test_a_command_that_hangs_is_terminated_with_its_children(tmp_path: Path) -> None:
-    failure = failure_of(f"echo connecting; sleep 600 & echo $! > {tmp_path}/pid; wait", 1.5)
-    assert all(term in failure for term in ("terminated", " 1.5 s", "--command-timeout"))
+    failure = failure_of(f"echo connecting; sleep 600 & echo $! > {tmp_path}/pid; wait", 4.5)
+    assert all(term in failure for term in ("terminated", " 4.5 s", "--command-timeout"))
     assert failure.endswith("\n  connecting")
     until(lambda: not lives(int((tmp_path / "pid").read_text())))
 

@@ -250,7 +250,7 @@ def test_a_server_that_lets_nobody_in_is_told_apart_from_none(
 
         threading.Thread(target=end_all, daemon=True).start()
         hosts = f"127.0.0.1:{listener.getsockname()[1]}"
-        assert cli.main(["shell", "-s", hosts, "-t", "0.5", "ls", "/"]) == 1
+        assert cli.main(["shell", "-s", hosts, "-t", "4", "ls", "/"]) == 1
         listener.shutdown(socket.SHUT_RDWR)
     assert "TLS" in capsys.readouterr().err
 

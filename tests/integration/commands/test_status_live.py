@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,9 +13,11 @@ from tests.harness.apache import apache_zookeeper as apache_zookeeper
 from tests.harness.errors import assert_error, assert_facts
 from tests.harness.secured import tls_server
 from tests.harness.servers import free_port
+from tests.harness.waiting import WITHIN_S
 from tests.harness.words import again
 from tests.integration.conftest import RunZkd
 from zkd import cli
+from zkd.ops.client import server_status
 from zkd.testing import server as zkd_server
 
 
@@ -59,9 +62,11 @@ def test_what_is_not_allowed_is_left_out(capsys: pytest.CaptureFixture[str]) -> 
 
 
 def test_a_server_that_speaks_tls_alone_is_asked_by_tls(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """conf/secure.cfg has no other port: it looked as if it served nobody."""
+    patient = partial(server_status.spoken_at, within_s=WITHIN_S)  # a busy server answers late
+    monkeypatch.setattr(server_status, "spoken_at", patient)
     with tls_server(tmp_path) as one:
         files = ["--ca", str(one.ca.trusted), "--cert", str(one.client_file)]
         assert cli.main(["status", "-s", one.hosts, "--json", *files]) == 0

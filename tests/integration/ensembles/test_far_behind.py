@@ -12,6 +12,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import holder, still
 from tests.harness.servers import Server
 from tests.harness.waiting import until
+from zkd.storage.txnlog.waiting import wait_for_log
 
 SMALL = {"memory.budget": "256MB", "tickTime": 2000, "history.retain": "off"}
 
@@ -38,6 +39,9 @@ def test_a_follower_serves_after_a_long_diff(is_needed_for_the_quorum):
         late, other = sorted(ensemble.servers.keys() - {leader})
         with wire.Client(ensemble.servers[late].port) as client:
             create(client, [0])
+            zxid = client.ask(wire.EXISTS, wire.watched("/0")).stat().czxid
+        # A member answers before it has logged, and an empty log would get a snapshot.
+        until(lambda: wait_for_log(ensemble.servers[late].data_dir, zxid))
         ensemble.kill(late)
         with wire.Client(ensemble.servers[other].port) as client:
             create(client, range(1, 30))

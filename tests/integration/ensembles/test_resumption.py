@@ -358,9 +358,7 @@ def test_a_snapshot_costs_only_the_connections_that_would_miss_something():
 
 def test_a_multi_of_a_session_that_has_moved_gets_no_reply(members):
     members.all_serve()
-    one, other = (
-        s.port for sid, s in members.servers.items() if members.modes()[sid] == "follower"
-    )
+    one, other = (s.port for sid, s in members.servers.items() if members.role(sid) == "follower")
     old = connect(one)
     connect(other, session=old.session.session, password=old.session.password)
     old.begin(wire.MULTI, wire.multi([(wire.CREATE, wire.create("/m", b"", wire.OPEN, 0))]))

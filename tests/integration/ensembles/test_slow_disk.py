@@ -51,7 +51,7 @@ def config_of(server):
 
 
 def server_of(ensemble, role):
-    return next(ensemble.servers[sid] for sid, mode in ensemble.modes().items() if mode == role)
+    return next(server for sid, server in ensemble.servers.items() if ensemble.role(sid) == role)
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "observer"])
@@ -69,7 +69,7 @@ def test_clients_wait_for_no_disk_and_outlast_its_loss(role):
             create(client, *PATHS[3:])
             assert listed(client) == PATHS
             assert client.events == [(CREATED, path) for path in PATHS[1:]]
-        assert server.log.read_text().count("process.died") == 1
+        assert until(lambda: server.log.read_text().count("process.died")) == 1
 
 
 def test_a_front_end_that_starts_gets_what_the_log_lacks():

@@ -30,7 +30,7 @@ SETTINGS = {
     "extendedTypesEnabled": "true",
     "enforceQuota": "true",
     "znode.container.checkIntervalMs": 200,
-    "nio.sessionlessCnxnTimeout": 1500,
+    "nio.sessionlessCnxnTimeout": 5000,  # every client's handshake must fit into it
     "maxClientCnxns": 8,
     "tickTime": 200,
     "minSessionTimeout": 6000,  # a peer that stands still for half of it costs no connection

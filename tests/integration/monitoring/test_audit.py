@@ -193,8 +193,9 @@ def test_what_was_done_by_http_names_who_did_it() -> None:
             reader.sendall(b"GET /changes HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert b" 200 " in reader.recv(100)
         until(lambda: "command=changes" in server.log.read_text())
-        server.stop()
         path = server.data_dir / "zookeeper_audit.json"
+        until(lambda: '"changes"' in path.read_text())  # a stop waits only 0.2 s for this sink
+        server.stop()
         told = [line for line in map(json.loads, path.read_text().splitlines())
                 if not line["operation"].startswith("server")]  # fmt: skip
         said = [line for line in server.log.read_text().splitlines() if " web.command " in line]

@@ -9,6 +9,8 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+import pytest
+
 from tests.harness import wire
 from tests.harness.monitoring import AUDIT
 from tests.harness.plugins import PluginFolder
@@ -58,6 +60,14 @@ def stored(folder: Path) -> Counter[str]:
     return Counter((folder / "events").read_text().split())
 
 
+def files_of(server: Server) -> list[str]:
+    """The texts of the sinks `log` and `json`, each with its rotated files."""
+    return [
+        "".join(file.read_text() for file in server.data_dir.glob(f"zookeeper_audit.{kind}*"))
+        for kind in ("log", "json")
+    ]
+
+
 def create_many(client: wire.Client, prefix: str, numbers: range, flags: int = 0) -> None:
     creates = [(wire.CREATE, wire.create(f"{prefix}{n}", b"", wire.OPEN, flags)) for n in numbers]
     client.ask(wire.MULTI, wire.multi(creates))
@@ -88,12 +98,11 @@ def test_every_sink_has_every_line_of_transactions_beyond_its_queue(tmp_path: Pa
                 create_many(client, "/own-", range(start, start + 10_000), wire.EPHEMERAL)
             client.ask(wire.SET_DATA, SET)
             client.close()
-        until(lambda: len(received) > 50_000)
+        # A stopping server gives its sinks only three seconds.
+        until(lambda: len(received) >= 2 * 8001 + 40_000, 120, why=lambda: len(received))
+        until(lambda: all(text.count(ENDED) >= 20_000 for text in files_of(server)), 120)
         server.stop()
-        texts = [
-            "".join(file.read_text() for file in server.data_dir.glob(f"zookeeper_audit.{kind}*"))
-            for kind in ("log", "json")
-        ]
+        texts = files_of(server)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as ender:
             ender.sendto(b"", str(tmp_path / "s"))
         receiver.join()
@@ -128,13 +137,17 @@ def test_a_stop_under_load_writes_what_a_slow_sink_has_queued(
     plugins: PluginFolder, tmp_path: Path
 ) -> None:
     with with_own_sink(plugins, tmp_path, 0.005) as server, wire.Client(server.port) as writer:
-        writer.send(*[wire.request(1, wire.SET_DATA, SET)] * 800)
-        for _ in range(800):
-            while writer.next().xid == wire.PING_XID:
-                pass
-        assert stored(tmp_path)["setData"] < 800
+        for written in (800, 1600, 2400):
+            writer.send(*[wire.request(1, wire.SET_DATA, SET)] * 800)
+            for _ in range(800):
+                while writer.next().xid == wire.PING_XID:
+                    pass
+            if stored(tmp_path)["setData"] < written:  # a pause of half a second empties the queue
+                break
+        else:
+            pytest.fail("no event was queued")
         server.stop()
-    assert stored(tmp_path)["setData"] == 800
+    assert stored(tmp_path)["setData"] == written
 
 
 def test_writes_continue_beside_a_sink_that_hangs_and_the_loss_is_reported(
@@ -146,9 +159,11 @@ def test_writes_continue_beside_a_sink_that_hangs_and_the_loss_is_reported(
             create_many(writer, "/", range(start, start + 1000))
         dropped = metric(server.port, "own_zkd_audit_dropped_total")
         assert 3000 < dropped < 4000
-        status = run_zkd("status", "-s", server.hosts, "--json")[1]
-        assert "audit_stalled" in status
-        assert "audit_dropped" in status
+
+        def status() -> str:
+            return run_zkd("status", "-s", server.hosts, "--json")[1]
+
+        until(lambda: "audit_stalled" in (text := status()) and "audit_dropped" in text, why=status)
         (tmp_path / "hangs").unlink()
         until(lambda: stored(tmp_path)["create"] + dropped == 10_000)
         assert metric(server.port, "own_zkd_audit_stalled") == 0

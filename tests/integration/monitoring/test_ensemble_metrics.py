@@ -9,6 +9,8 @@ from tests.harness.words import complete
 from zkd.testing.throwaway import Server
 
 WRITES = 50
+STEADY = {"heartbeat.timeout": 0}
+"""The tests count elections, so a pause of the leader must not cause one."""
 
 
 def mntr(server: Server) -> dict[str, str]:
@@ -21,7 +23,7 @@ def number(server: Server, name: str) -> float:
 
 
 def test_members_count_their_elections_proposals_and_commits() -> None:
-    with Ensemble(3, observers=1, initLimit=100, syncLimit=100) as ensemble:
+    with Ensemble(3, observers=1, initLimit=100, syncLimit=100, **STEADY) as ensemble:
         leader = ensemble.leader()
         client = ensemble.client()
         before = {sid: mntr(server) for sid, server in ensemble.servers.items()}
@@ -59,7 +61,7 @@ def test_members_count_their_elections_proposals_and_commits() -> None:
 
 
 def test_a_follower_that_lags_is_seen_and_told() -> None:
-    with Ensemble(3, tickTime=500, syncLimit=20) as ensemble:
+    with Ensemble(3, tickTime=500, syncLimit=20, **STEADY) as ensemble:
         leads = ensemble.leader()
         leader, sid = ensemble.servers[leads], leads % 3 + 1
         client = ensemble.client(leads)

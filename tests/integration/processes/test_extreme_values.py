@@ -15,7 +15,7 @@ from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.servers import Server
 from tests.harness.waiting import until
-from tests.harness.words import complete, four_letters
+from tests.harness.words import complete, role
 from zkd.base.errors import OperatorError
 from zkd.config import keys, load
 
@@ -99,4 +99,4 @@ def test_port_0_is_one_free_port_for_all_front_ends() -> None:
     with closing(Server({"clientPort": "0", "frontends": "2"})) as server:
         server.spawn()
         ready = until(lambda: re.search(r"server\.ready .*\bport=(\d+)", server.tail(10**6)))
-        assert "Mode: standalone" in four_letters(int(ready[1]), "srvr")
+        assert role(int(ready[1])) == "standalone"

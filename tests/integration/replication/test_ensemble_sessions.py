@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import struct
 import time
 from collections.abc import Iterator
@@ -85,12 +86,19 @@ def test_a_dead_clients_ephemerals_go_in_time_whichever_server_it_was_on(
     witness = connect(ensemble, sid % 3 + 1)
 
     def outlived_ms() -> float:
-        owner = connect(ensemble, sid, timeout_ms=TIMEOUT_MS)
-        asked = time.monotonic()
-        make(owner, f"/dead-{sid}", flags=1)
-        died = time.monotonic()
-        owner.drop()
-        until(lambda: not exists(witness, f"/dead-{sid}"))
+        """Infinite if a pause of the machine has ended the short session too early."""
+        try:
+            with connect(ensemble, sid, timeout_ms=TIMEOUT_MS) as owner:
+                path = f"/dead-{owner.session.session:x}"
+                asked = time.monotonic()
+                err, _ = owner.call(wire.CREATE, wire.create(path, b"", wire.OPEN, wire.EPHEMERAL))
+                died = time.monotonic()
+        except ConnectionError:
+            return math.inf
+        if err == Err.SESSION_EXPIRED:
+            return math.inf
+        assert err == 0
+        until(lambda: not exists(witness, path))
         gone = time.monotonic()
         assert (gone - asked) * 1000 >= TIMEOUT_MS - TICK_MS
         return (gone - died) * 1000

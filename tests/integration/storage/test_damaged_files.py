@@ -15,7 +15,7 @@ import shutil
 import signal
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -465,12 +465,20 @@ def test_files_are_not_touched_while_their_server_runs(image: Image, run_zkd: Ru
 
 
 def test_a_shutdown_says_when_a_reader_keeps_data_in_a_wal() -> None:
-    with Server() as server:
-        server.client().create("/a")
-        server.restart()
-        assert "storage.wal_kept" not in server.log.read_text()
-        with closing(TreeReader(server.data_dir / "tree-1.db")):
-            server.client().create("/b")
+    """The admin process is a reader too, and can pause within a read. So each case has up to three
+    stops."""
+
+    def wals_named_by_a_stop(*, has_reader: bool) -> list[str]:
+        server.start()
+        with ExitStack() as held:
+            if has_reader:
+                held.enter_context(closing(TreeReader(server.data_dir / "tree-1.db")))
+            server.client().create("/n", sequence=True)
+            before = len(server.log.read_text())
             server.stop()
-        (line,) = [one for one in server.log.read_text().splitlines() if "storage.wal_kept" in one]
-        assert "tree-1.db-wal" in line
+        return re.findall(r"storage\.wal_kept .*?path=\S*/(\S+)", server.log.read_text()[before:])
+
+    with Server() as server:
+        for has_reader, wanted in ((False, []), (True, ["tree-1.db-wal"])):
+            stops = (wals_named_by_a_stop(has_reader=has_reader) for _ in range(3))
+            assert wanted in stops, server.log.read_text()

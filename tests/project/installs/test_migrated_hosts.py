@@ -66,15 +66,6 @@ BROKER = "zkd shell -s 127.0.0.1:2181 stat /brokers/ids/1"
 RUNNING = "for u in kafka with-{Wants,BindsTo,After}; do systemctl is-active $u; done"
 
 
-@pytest.fixture(name="disk")
-def _disk(tmp_path: Path) -> Iterator[Path]:
-    """A place for a machine's files that outlasts a reboot."""
-    (disk := tmp_path / "disk").mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
-    yield disk
-    subprocess.run(["umount", "--lazy", disk], check=True)
-
-
 @contextmanager
 def booted(disk: Path) -> Iterator[Machine]:
     """Boot a host, and shut it down in systemd's order."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -53,15 +51,6 @@ once 'ExecStart=sh -c "until test -e /run/go; do sleep 0.1; done"' \\
 touch /run/go; systemctl enable firewall; systemctl start attach; systemctl start zk
 """
 """systemd ignores the two directives that are in the wrong sections."""
-
-
-@pytest.fixture(name="disk")
-def _disk(tmp_path: Path) -> Iterator[Path]:
-    """A place for a machine's files that outlasts a reboot."""
-    (disk := tmp_path / "disk").mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disk], check=True)
-    yield disk
-    subprocess.run(["umount", "--lazy", disk], check=True)
 
 
 def await_restart(host: Machine, restarts: int) -> None:

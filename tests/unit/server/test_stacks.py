@@ -19,11 +19,11 @@ def test_each_thread_has_its_name_and_its_innermost_call_first() -> None:
     thread = threading.Thread(target=ending.wait, name="waits")
     thread.start()
     try:
+        until(lambda: re.match(r"\S*threading.py:\d+ wait < ", of_threads(None)["waits"]))
         found = of_threads(None)
     finally:
         ending.set()
         thread.join()
-    assert re.match(r"\S*threading.py:\d+ wait < ", found["waits"])
     here = r"zkd/server/stacks.py:\d+ of_threads < unit/server/test_stacks.py:\d+ test_each_thread"
     assert re.match(here, found["MainThread"])
 

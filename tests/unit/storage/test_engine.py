@@ -363,10 +363,11 @@ def test_write_ahead_files_are_reused(tmp_path: Path) -> None:
     version = engine.tree_version
     engine.append([model.create("/n", b"")])
     deadline = time.monotonic() + 30
-    while engine.keeper.checkpoints < 4 or engine.tree.checkpoints < 3:
+    while engine.keeper.checkpoints < 4 or engine.tree.checkpoints < 3 or engine.durable < 200:
         assert time.monotonic() < deadline
         engine.append([model.set("/n", bytes(2000))])
         engine.work(0.01)
+        work_until(engine, lambda: not engine.keeper.busy)  # or the WAL grows meanwhile
         if engine.tree_version != version:
             version = engine.tree_version
             reader.refresh()

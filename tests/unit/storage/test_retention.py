@@ -140,7 +140,7 @@ RULES = st.builds(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 @given(SNAPSHOTS, RULES)
 def test_whatever_the_times(found: list[KeptSnapshot], rule: RetentionRule) -> None:
     """The newest always stay, what stays is bounded in number and size, and purging again removes

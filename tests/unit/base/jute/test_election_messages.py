@@ -150,7 +150,7 @@ def test_a_notification_of_a_bad_length_is_malformed_at_once(size: int) -> None:
 
 
 @given(st.lists(st.binary(min_size=1, max_size=60), max_size=6), st.integers(1, 50))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=100)
 def test_notifications_cut_anywhere_come_out_whole(messages: list[bytes], step: int) -> None:
     raw = b"".join(map(election.frame, messages))
     decoder = MessageDecoder()
@@ -159,7 +159,7 @@ def test_notifications_cut_anywhere_come_out_whole(messages: list[bytes], step: 
 
 
 @given(st.binary(max_size=120))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 def test_random_bytes_are_read_or_refused(raw: bytes) -> None:
     vote = WireNotification.read(raw)
     if vote is not None:

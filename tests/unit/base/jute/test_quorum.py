@@ -290,7 +290,7 @@ ANY_PACKET = st.tuples(
 
 
 @given(st.lists(ANY_PACKET, max_size=5), st.data())
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 def test_packets_cut_anywhere_come_out_whole(packets: list[Any], data: st.DataObject) -> None:
     raw = b"".join(quorum.encode(*packet) for packet in packets)
     cuts = sorted(data.draw(st.lists(st.integers(0, len(raw)), max_size=6)))
@@ -302,7 +302,7 @@ def test_packets_cut_anywhere_come_out_whole(packets: list[Any], data: st.DataOb
 
 
 @given(st.lists(st.binary(max_size=64), max_size=12))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=300)
 def test_random_bytes_give_packets_or_malformed_and_stay_small(pieces: list[bytes]) -> None:
     decoder = PacketDecoder(limit=100)
     try:
@@ -316,7 +316,7 @@ def test_random_bytes_give_packets_or_malformed_and_stay_small(pieces: list[byte
 
 
 @given(st.binary(max_size=400), st.integers(0, 400), st.integers(0, 255))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 def test_a_changed_byte_never_makes_anything_but_malformed(
     body: bytes, at: int, value: int
 ) -> None:

@@ -56,7 +56,7 @@ def instances_of(kind: type[Record]) -> st.SearchStrategy[Record]:
 
 @pytest.mark.parametrize("kind", ALL, ids=lambda kind: kind.__name__)
 def test_records_come_back_as_they_were(kind: type[Record]) -> None:
-    @settings(max_examples=30, deadline=None, derandomize=True)
+    @settings(max_examples=30)
     @given(instances_of(kind), st.binary(max_size=3))
     def check(record: Record, rest: bytes) -> None:
         data = record.encode()
@@ -151,7 +151,7 @@ HOSTILE = st.one_of(
 )
 
 
-@settings(max_examples=400, deadline=None, derandomize=True)
+@settings(max_examples=400)
 @given(HOSTILE)
 def test_decoders_take_any_bytes(data: bytes) -> None:
     for decode in DECODERS:
@@ -183,7 +183,7 @@ def test_a_record_has_all_its_fields_and_no_other(
         records.DeleteRequest(*values, **named)
 
 
-@settings(max_examples=150, deadline=None, derandomize=True)
+@settings(max_examples=150)
 @given(st.sampled_from(sorted(txn.RECORDS)), st.data())
 def test_damaged_transactions_are_malformed_or_something_else(kind: int, data: Any) -> None:
     record = data.draw(instances_of(txn.RECORDS[kind]))

@@ -74,7 +74,7 @@ def test_a_key_table_without_the_key_is_told(realm: Realm, ann: KerberosLogin) -
         GssServer(KerberosLogin(Path(realm.folder / "missing")))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 @given(st.lists(st.binary(max_size=200), min_size=1, max_size=3), st.integers(0, 2))
 def test_a_server_takes_no_harm_from_rubbish(
     service: KerberosLogin, ann: KerberosLogin, tokens: list[bytes], right: int

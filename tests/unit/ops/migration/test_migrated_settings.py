@@ -6,7 +6,7 @@ import codecs
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from tests.harness.errors import matches
@@ -140,8 +140,9 @@ def test_a_plan_shows_no_secret() -> None:
 
 
 @given(st.text(), st.text(min_size=1).filter(lambda text: text == text.strip()))
-@settings(max_examples=50, derandomize=True, deadline=None)
+@settings(max_examples=50)
 def test_any_setting_is_read_back(suffix, value) -> None:
+    assume(not suffix.endswith(("Store.location", "Store.passwordPath")))  # such a file is copied
     text = translated(overrides={f"plugin.x{suffix}": value}).config_text()
     assert properties.parse(text) == ([properties.Property(f"plugin.x{suffix}", value, 1)], [])
 

@@ -396,6 +396,8 @@ class InOneProcess:
         return client
 
     def close(self) -> None:
+        if self.frontend.reporters.audit is not None:
+            self.frontend.reporters.audit.stop()  # its thread creates files in the data directory
         self.frontend.listener.close()
         self.frontend.replica.view.reader.close()
         self.loop.run_until_complete(self.loop.shutdown_default_executor())

@@ -49,9 +49,9 @@ def test_requests_beyond_the_rate_of_an_address_wait(begin: Begin) -> None:
     client.send(wire.frame(wire.connect_request()))
     front.peer.work()
     client.transport.written = b""
-    client.send(b"".join(wire.frame(wire.request(xid, wire.PING)) for xid in range(4)))
+    client.batch(*[(wire.PING, b"")] * 4)  # the loop does not run, so no timer adds tokens
     found = client.replies()
-    assert len(found) < 4
+    assert 0 < len(found) < 4
     front.until(lambda: len(client.transport.written) == 20 * (4 - len(found)))
 
 

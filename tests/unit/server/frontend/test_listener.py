@@ -22,7 +22,10 @@ from zkd.server.frontend.ports.tls import ClientNames, TlsPort, TlsTransport
 Begin = Callable[..., InOneProcess]
 
 
-def test_what_is_in_flight_is_answered_before_the_end(front: InOneProcess) -> None:
+def test_what_is_in_flight_is_answered_before_the_end(
+    front: InOneProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkd.server.frontend.ports.listener.monotonic", lambda: 0.0)
     client = front.client()
     client.request(wire.SYNC, wire.text("/"))
     front.frontend.listener.shut_down()

@@ -284,18 +284,19 @@ def test_writes_slow_down_before_the_purge_overtakes_a_follower(member):
     member.tick()  # the follower has joined
     lag(member)
     member.flow.log_bytes = 8_000_000
-    member.tick()
-    member.tick(0.05)
+    now = monotonic()
+    member.flow.tick(now)
+    member.flow.tick(now + 0.05)
     forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
     for _ in range(4):
         forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
-    member.tick(0.5)
+    member.flow.tick(now + 0.5)
     assert len(member.stores()) == 2
-    member.tick(1.2)
+    member.flow.tick(now + 1.2)
     assert len(member.stores()) == 1
     member.link.resume_writing()
     member.loop.run()
-    member.tick(1.25)
+    member.flow.tick(now + 1.25)
     assert len(member.stores()) == 2
 
 

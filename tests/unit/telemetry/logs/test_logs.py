@@ -563,7 +563,7 @@ def test_files_that_cannot_be_used(tmp_path: Path) -> None:
 
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(max_size=5), st.lists))
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_no_content_raises_anything_else(content: Any) -> None:
     for one in (content, {"outputs": [{"to": content}]}, {"level": content}, {"rate": content}):
         try:

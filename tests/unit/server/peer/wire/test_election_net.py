@@ -33,6 +33,14 @@ def unreachable(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return sids
 
 
+@pytest.fixture
+def patient_dial_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No pause of the machine makes the higher ID accept an offer. Its own connection would replace
+    the offered one, and the last message would arrive twice."""
+    monkeypatch.setattr(election_connection, "DIAL_BACK_S", 60.0)
+
+
+@pytest.mark.usefixtures("patient_dial_back")
 def test_every_pair_talks_over_the_connection_of_the_larger_id(
     on_loop: OnLoop, unreachable: list[int]
 ) -> None:
@@ -89,11 +97,8 @@ def test_one_direction_is_enough(
     on_loop(work())
 
 
-def test_an_offer_is_not_taken_if_both_directions_work(
-    on_loop: OnLoop, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(election_connection, "DIAL_BACK_S", 60.0)  # whatever the machine's load
-
+@pytest.mark.usefixtures("patient_dial_back")
+def test_an_offer_is_not_taken_if_both_directions_work(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Group((1, 2)) as group:
             one, two = await group.start(1, back_off_s=(60.0, 60.0)), await group.start(2)
@@ -142,6 +147,7 @@ def test_a_higher_id_that_ignores_offers_gets_no_vote_with_them(on_loop: OnLoop)
     on_loop(work())
 
 
+@pytest.mark.usefixtures("patient_dial_back")
 def test_the_last_message_is_sent_again_when_the_peer_comes_back(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Group((1, 2)) as group:
@@ -164,6 +170,7 @@ def test_the_last_message_is_sent_again_when_the_peer_comes_back(on_loop: OnLoop
     on_loop(work())
 
 
+@pytest.mark.usefixtures("patient_dial_back")
 def test_of_what_waits_for_a_peer_only_the_newest_is_sent(
     on_loop: OnLoop, unreachable: list[int]
 ) -> None:
@@ -319,6 +326,7 @@ def test_a_port_that_is_taken_is_tried_again_then_reported(
 
 
 @pytest.mark.parametrize("right", [True, False])
+@pytest.mark.usefixtures("patient_dial_back")
 def test_an_exchange_stands_between_the_first_message_and_the_votes(
     on_loop: OnLoop, right: bool
 ) -> None:

@@ -270,8 +270,10 @@ def test_a_bad_connection_costs_itself_only(
     raw, why = BAD[name]
 
     async def work() -> None:
-        async with Pair(LinkSettings(read_timeout_s=0.2)) as pair:
+        async with Pair() as pair:
             pair.leader.set_read_timeout(None)
+            if why == "no data":
+                pair.listener.settings = LinkSettings(read_timeout_s=0.2)
             bad = await Raw.connect(pair.listener.listening[0][1])
             bad.writer.write(raw)
             assert await bad.ended()

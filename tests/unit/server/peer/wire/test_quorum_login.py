@@ -232,7 +232,7 @@ def test_who_is_a_member_by_kerberos(
     on_loop(work)
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=50)
 @given(st.lists(st.binary(max_size=40), max_size=4), st.booleans())
 def test_rubbish_ends_one_connection_and_nothing_else(tokens: list[bytes], framed: bool) -> None:
     """What is not caught here would end the process."""
