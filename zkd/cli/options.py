@@ -96,7 +96,7 @@ class _Type(click.ParamType):  # type: ignore[type-arg]
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
             converted = self.read(str(value))
-        except kinds.AmbiguousUnit as error:
+        except kinds.AmbiguousValue as error:
             self.fail(printable(str(error)), param, ctx)
         if converted is None:
             self.fail(f"'{printable(str(value))}' is not {self.expected}", param, ctx)
@@ -120,7 +120,7 @@ class Duration(_Type):
         except ValueError:
             try:
                 seconds = kinds.duration("s").read(text.strip()).value / 1000
-            except kinds.AmbiguousUnit:
+            except kinds.AmbiguousValue:
                 raise
             except (ValueError, OverflowError):
                 return None
@@ -129,10 +129,13 @@ class Duration(_Type):
 
 
 class MomentType(_Type):
-    """A `Moment`: a zxid, a time, or either. `before`: the moment before that zxid."""
+    """A `Moment`: a zxid, a time, or either. `before`: the moment before that zxid.
+    `zoned`: refuse a time without a zone, unless the host uses UTC."""
 
-    def __init__(self, *, zxids: bool = True, times: bool = True, before: bool = False) -> None:
-        self._zxids, self._times, self._before = zxids, times, before
+    def __init__(
+        self, *, zxids: bool = True, times: bool = True, before: bool = False, zoned: bool = False
+    ) -> None:
+        self._zxids, self._times, self._before, self._zoned = zxids, times, before, zoned
         self.name = "|".join(["ZXID"] * zxids + ["TIME"] * times)
         a_time = "a time like 2026-01-31T12:00:00Z, 02:00 or yesterday"
         an_age = "or an age like 90s, 15m, 2h or 3d"
@@ -140,11 +143,12 @@ class MomentType(_Type):
 
     def read(self, text: str) -> object:
         from zkd.ops.archive.history import Moment
-        from zkd.ops.archive.moments import time_in, zxid_in
+        from zkd.ops.archive.moments import time_in, zoned_time_in, zxid_in
 
         if self._zxids and (moment := zxid_in(text.strip())):
             return Moment(max(0, (moment.zxid or 0) - self._before))
-        return time_in(text.strip(), time.time() * 1000) if self._times else None
+        read_time = zoned_time_in if self._zoned else time_in
+        return read_time(text.strip(), time.time() * 1000) if self._times else None
 
 
 class _ActionName(_Type):
@@ -184,6 +188,8 @@ class _SessionId(_Type):
 DURATION: Final = Duration()
 DURATION_OR_0: Final = Duration(zero=True)
 MOMENT: Final = MomentType()
+ZONED_MOMENT: Final = MomentType(zoned=True)
+"""The moment of a command that writes. A time that is misread by hours would undo good work."""
 TIME: Final = MomentType(zxids=False)
 ZXID: Final = MomentType(times=False)
 ZNODE: Final = _ZnodePath()
@@ -282,7 +288,7 @@ last: Final = Shared(
 )
 since: Final = Shared("--since", type=MOMENT, help="Start at this point in time.")
 until: Final = Shared("--until", type=MOMENT, help="Stop at this point in time.")
-at: Final = Shared("--at", type=MOMENT, help="Use the state at this point in time.")
+at: Final = Shared("--at", type=ZONED_MOMENT, help="Use the state at this point in time.")
 before: Final = Shared(
     "--before",
     type=MomentType(times=False, before=True),

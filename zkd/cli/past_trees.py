@@ -49,7 +49,7 @@ def _tree_at(point: Point, below: str, *, quiet: bool) -> Iterator[TreeReader]:
 @click.argument("path", type=options.ZNODE)
 @options.server()
 @options.from_backup()
-@options.at("The point in time. [default: the latest]")
+@options.at("The point in time. [default: the latest]", type=options.MOMENT)
 @options.before()
 @options.recursive()
 @options.timeline()

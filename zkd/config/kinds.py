@@ -38,8 +38,8 @@ _JAVA_BASES: Mapping[str, int] = {"": 10, "0": 8, "0x": 16, "#": 16}
 Network = IPv4Network | IPv6Network
 
 
-class AmbiguousUnit(ValueError):
-    """A unit that other programs read differently. The text says what to write."""
+class AmbiguousValue(ValueError):
+    """A unit or a time that other programs read differently. The text says what to write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ def _number(text: str, units: Mapping[str, int], bare: int, what: str) -> Parsed
     scale = bare
     if units is _TIMES and suffix == "M":
         mend = f"write {digits}m for minutes, or a number of days such as 90d"
-        raise AmbiguousUnit(f"'{text}' could mean minutes or months: {mend}")
+        raise AmbiguousValue(f"'{text}' could mean minutes or months: {mend}")
     if suffix:
         unit = suffix.lower()
         if units is _SIZES and len(unit) > 1:
