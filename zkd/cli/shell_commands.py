@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 import click
 
+from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.jute.codec import wrap_int
 from zkd.base.jute.protocol import CreateMode, Err, WatcherType, letters
@@ -30,8 +31,10 @@ from zkd.config.servers import parse_membership
 from zkd.ops.client import quotas, requests
 from zkd.ops.client.session import ZkError
 from zkd.ops.client.subtree.lines import TTL_MAX_MS
+from zkd.ops.client.subtree.portable import refuse_masked
 from zkd.ops.client.subtree.reading import walk
 from zkd.ops.client.text import (
+    NotSent,
     Tolerated,
     check_path,
     code_message,
@@ -402,6 +405,10 @@ def _acl(shell: Surroundings, text: str) -> list[ACL]:
     acl, complaints = parse_acl(text)
     for complaint in complaints:
         shell.err(complaint)
+    try:
+        refuse_masked(acl, "", "getAcl shows the hash only to a user with the admin permission")
+    except OperatorError as error:
+        raise NotSent(f"{error.what}; {error.mend}", code=error.code) from None
     return acl
 
 

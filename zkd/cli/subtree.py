@@ -61,6 +61,9 @@ def export_(path: str, target: Target, output: Path | None) -> None:
     Keeper's /keeper. In the last line, `counters` has the next sequence number of each znode whose
     persistent children do not account for it.
 
+    An ACL with a digest entry requires the admin permission, because the server masks the hash
+    without it. The export then fails. A quota is exported without its usage, zookeeper_stats.
+
     If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores
     read permissions. It has every acknowledged write; if a member is stopped or behind, a warning
@@ -164,7 +167,9 @@ def import_(
     to --counters keep, unless FILE is an export without counters.
 
     The ACL of a new znode applies immediately, including to the creation of its children.
-    Authenticate as users with the necessary permissions, or as the superuser.
+    Authenticate as users with the necessary permissions, or as the superuser. A file with a masked
+    hash, such as digest:app:x, is refused. The server counts the usage of an imported quota, and an
+    existing zookeeper_stats or /zookeeper/config is never changed.
 
     Exit status: 1 if a sequence counter could not be advanced.
     """
@@ -236,7 +241,8 @@ def cp(
 
     Data, ACLs and sequence counters are copied; versions and timestamps are not. The copy is not
     atomic: clients see the znodes appear in batches. Counters are advanced last, as by `zkd subtree
-    import`.
+    import`. If the server masks the hash of a digest entry, nothing is copied: log in as a user
+    with the admin permission.
 
     Exit status: 1 if ACLs hide some znodes, or if a sequence counter could not be advanced.
     """

@@ -436,6 +436,11 @@ def _redacted(entries: tuple[AclEntry, ...]) -> bytes:
     )
 
 
+def is_masked(scheme: str | None, id_: str | None) -> bool:
+    """Return whether an entry has the mask that getACL shows in place of a digest's hash."""
+    return scheme == "digest" and id_ is not None and id_.endswith(":x")
+
+
 def masked_digest(digest_id: str) -> str:
     """Return a digest ID without its secret. If a credential has no colon, all of it becomes the
     user name. The hash is then the hash of that name, and the name is hidden too."""

@@ -55,6 +55,11 @@ def is_quota_node(path: str) -> bool:
     return path[slash + 1 :] in (LIMITS_NODE, STATS_NODE) and subtree_of(path[:slash]) is not None
 
 
+def is_usage(path: str) -> bool:
+    """Return whether `path` is the zookeeper_stats of a quota, whose data the server keeps."""
+    return path.endswith(_STATS) and is_quota_node(path)
+
+
 _READABLE: Final = re.compile(rb"(?:[^,;=]+=[+-]?[0-9]{1,19}=*(?:[,;]+|\Z))*").fullmatch
 _NUMBERS: Final = re.compile(rb"=([+-]?[0-9]+)").findall
 

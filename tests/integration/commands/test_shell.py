@@ -145,9 +145,9 @@ def test_ids_with_line_breaks_are_one_entry_each(run: Run, root: str) -> None:
     who = run("whoami", options=auth)[1].splitlines()
     assert "digest: bob\\nsuper, admin" in who
     assert not any(line.startswith("super") for line in who)
-    assert run("setAcl", root, "world:anyone:cdrwa,digest:bob\nforged:x:r")[0] == 0
+    assert run("setAcl", root, "world:anyone:cdrwa,digest:bob\nforged:h:r")[0] == 0
     shown = run("getAcl", root)[1].splitlines()
-    assert shown == ["'world,'anyone", ": cdrwa", "'digest,'bob\\nforged:x", ": r"]
+    assert shown == ["'world,'anyone", ": cdrwa", "'digest,'bob\\nforged:h", ": r"]
 
 
 def test_a_listing_goes_on_behind_what_may_not_be_read(run: Run, root: str) -> None:

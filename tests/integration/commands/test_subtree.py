@@ -17,9 +17,10 @@ from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree.lines import SubtreeZnode
-from zkd.ops.client.subtree.writing import SubtreeWriter
+from zkd.ops.client.subtree.writing import BATCH, SubtreeWriter
 from zkd.testing import Server
 from zkd.testing import server as zkd_server
+from zkd.tree import quota
 
 
 @pytest.fixture(scope="module")
@@ -233,6 +234,93 @@ def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:
         "7 created, 0 changed, 0 deleted, 0 unchanged\n",
     )
     assert len(paths(client, "/application")) == 7
+
+
+def test_a_masked_hash_is_never_stored(
+    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    acl = [make_digest_acl("u", "p", all=True), make_acl("world", "anyone", read=True)]
+    client.create("/app")
+    for half in ("a", "b"):  # more than a writer sends at once
+        with client.transaction() as multi:
+            for number in range(BATCH // 2 + 1):
+                multi.create(f"/app/{half}{number}")
+    client.create("/app/own", b"saved", acl)
+    file, anonymous = tmp_path / "app.jsonl", ("-s", server.hosts)
+    owner = (*anonymous, "-a", "digest:u:p")
+    for mode in ("auto", "reset"):
+        refusal = run_zkd("cp", "-R", "/app", "/copy", *anonymous, "--counters", mode)
+        assert_fails(refusal, "masked_hash", "/app/own", "digest:u:x")
+    refusal = run_zkd("subtree", "export", "/app", *anonymous, "--output", file)
+    assert_fails(refusal, "masked_hash", "/app/own")
+    assert not file.exists()
+
+    assert run_zkd("subtree", "export", "/app", *owner, "--output", file)[0] == 0
+    file.write_text(file.read_text().replace(acl[0].id.id, "u:x"))
+    for place in (["--into", "/copy"], ["--overwrite"]):
+        refusal = run_zkd("subtree", "import", file, *owner, *place)
+        assert_fails(refusal, "masked_hash", f"line {BATCH + 5}")
+    file.write_text('[{"key": "a", "value": ""}]')
+    keys = ("--input-format", "consul", "--into", "/copy", "--acl", "digest:u:x:cdrwa")
+    assert_fails(run_zkd("subtree", "import", file, *owner, *keys), "masked_hash", "--acl")
+    status, printed = run_zkd("shell", *owner, "setAcl", "-R", "/app", "digest:u:x:cdrwa")
+    assert (status, "masked" in printed) == (1, True)
+    assert (client.exists("/copy"), client.get_acls("/app/own")[0]) == (None, acl)
+
+    assert run_zkd("cp", "/app/own", "/copy", *owner)[0] == 0
+    assert client.get_acls("/copy")[0] == acl
+
+
+def test_a_quota_is_copied_without_its_usage(
+    client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    def run(*words: object) -> str:
+        status, printed = run_zkd(*words, "-s", server.hosts)
+        assert status == 0, printed
+        return printed
+
+    def count(top: str) -> int:
+        return quota.parse(client.get(quota.stats_path(top))[0])["count"]
+
+    client.create("/app")
+    assert run_zkd("shell", "-s", server.hosts, "setquota", "-N", "10", "/app")[0] == 0
+    new, old = tmp_path / "new.jsonl", tmp_path / "old.jsonl"
+    run("subtree", "export", "/zookeeper/quota/app", "--output", new)
+    assert quota.STATS_NODE not in new.read_text()
+    *lines, last = new.read_text().splitlines()
+    assert json.loads(last) == {"znodes": 2, "counters": {}}
+    usage = json.loads(lines[-1]) | {"path": quota.STATS_NODE, "data": "count=1,bytes=0"}
+    old.write_text("\n".join([*lines, json.dumps(usage), '{"znodes": 3, "counters": {}}']))
+    client.create("/app/a/b", makepath=True)
+
+    for file in (new, old):
+        printed = run("subtree", "import", file, "--overwrite", "--delete-others", "--yes")
+        assert (printed, count("/app")) == ("0 created, 0 changed, 0 deleted, 3 unchanged\n", 3)
+        client.delete("/zookeeper/quota/app", recursive=True)
+        run("subtree", "import", file)
+        assert count("/app") == 3
+
+    client.create("/other/a", makepath=True)
+    run("cp", "-R", "/zookeeper/quota/app", "/zookeeper/quota/other")
+    assert count("/other") == 2
+    run("cp", "-R", "/zookeeper/quota/app", "/saved")
+    run("subtree", "import", old, "--into", "/imported")
+    assert client.get_children("/saved") == client.get_children("/imported") == [quota.LIMITS_NODE]
+    refusal = run_zkd("subtree", "export", quota.stats_path("/app"), server.hosts)
+    assert_fails(refusal, "usage", quota.stats_path("/app"))
+    for name in ("app", "other"):
+        client.delete(f"/zookeeper/quota/{name}", recursive=True)
+
+
+def test_an_import_leaves_the_membership_alone(
+    server: Server, run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    exported = run_zkd("subtree", "export", "/zookeeper/config", server.hosts)[1]
+    file = tmp_path / "config.jsonl"
+    file.write_text(exported.replace('"data": ""', '"data": "server.1=other:1:2"'))
+    assert file.read_text() != exported
+    result = run_zkd("subtree", "import", file, server.hosts, "--overwrite")
+    assert result == (0, "0 created, 0 changed, 0 deleted, 1 unchanged\n")
 
 
 def test_usage(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:

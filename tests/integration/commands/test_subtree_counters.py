@@ -205,7 +205,8 @@ def test_a_child_that_is_newer_than_its_parents_stat_is_counted(
         assert json.loads(file.read_text().splitlines()[-1]) == {"znodes": 3, "counters": {"": 3}}
     else:
         assert run_zkd("cp", "-R", top, "/copy", running.hosts, "--counters", "keep")[0] == 0
-        assert client.create("/copy/", sequence=True) == "/copy/0000000003"
+        # The source has got one child during the check, and one during the copy.
+        assert client.create("/copy/", sequence=True) == "/copy/0000000004"
 
 
 def test_skipped_ephemerals_count_and_an_empty_container_stays_unused() -> None:

@@ -175,15 +175,17 @@ def test_values_are_found_only_where_the_caller_can_list_and_read(
 def test_an_export_is_the_file_of_the_command(api: Api, one: Server, alice: KazooClient) -> None:
     alice.create("/exported/a/binary", b"\xff\0", makepath=True)
     alice.create("/exported/a-b", None)
-    alice.create("/exported/masked", "ü\n".encode(), [READABLE, BOB])
+    alice.create("/exported/text", "ü\n".encode(), [READABLE])
     alice.create("/exported/shut/below", makepath=True)
     alice.set_acls("/exported/shut", [BOB])
     found = api.get("/subtree/export", path="/exported")
     assert found["left_out"] == {"count": 1, "paths": ["/exported/shut"]}
-    assert found["masked"] == {"count": 1, "paths": ["/exported/masked"]}
     printed = zkd_process("subtree", "export", "/exported", "-s", one.hosts, status=None).stdout
     assert found["file"].splitlines()[1:] == printed.splitlines()[1:]
     assert '"zookeeper' not in api.get("/subtree/export", path="/")["file"]
+    alice.create("/exported/masked", b"", [READABLE, BOB])
+    assert api.code("GET", "/subtree/export", path="/exported") == "no_auth"
+    assert BOB.id.id in api.user("digest bob:b").get("/subtree/export", path="/exported")["file"]
 
 
 def test_a_subtree_is_deleted_as_planned(api: Api, one: Server, alice: KazooClient) -> None:

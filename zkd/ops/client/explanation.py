@@ -42,7 +42,6 @@ _NAMES: Final = {
 }  # fmt: skip
 EXISTS: Final = ("stat", "exists")
 BUILT_IN: Final = ("digest", "ip", "sasl", "x509")
-_MASK: Final = ":x"
 _ANYONE: Final = ("world", "anyone")
 _NAME_CONFIG: Final = "specify the server's CONFIG with -s"
 
@@ -311,4 +310,4 @@ class _Inquiry:
 
 
 def _is_masked(entry: Entry) -> bool:
-    return entry[1] == "digest" and entry[2].endswith(_MASK)
+    return acls.is_masked(entry[1], entry[2])

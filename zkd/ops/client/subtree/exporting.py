@@ -15,7 +15,7 @@ from zkd.base.jute.records import ACL, Id
 from zkd.base.system import rights
 from zkd.base.system.files import replacing
 from zkd.ops.client.session import Client, ZkError
-from zkd.ops.client.subtree import lines
+from zkd.ops.client.subtree import lines, portable
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, is_keeper, subtree, total_of
 from zkd.ops.client.target import Target
@@ -71,10 +71,10 @@ def export(
     finish: Callable[[CounterTally], None] = lambda tally: None,
 ) -> int:
     """Write the file, and return the number of znodes. Nothing is written before the first one.
-    `finish` may update the counters after the last one."""
+    `finish` may update the counters after the last one. Raises OperatorError."""
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     count, tally = 0, CounterTally()
-    for count, znode in enumerate(map(tally.note, znodes), 1):
+    for count, znode in enumerate(portable.from_source(map(tally.note, znodes), top), 1):
         if count == 1:
             file.write(f"{lines.first_line(top, now, zxid)}\n".encode())
         file.write(f"{lines.line_of(znode)}\n".encode())

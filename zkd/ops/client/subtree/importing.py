@@ -14,7 +14,7 @@ from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.records import ACL, WORLD_ALL
 from zkd.ops.client.session import Client, ZkError
-from zkd.ops.client.subtree import counters, key_values, lines
+from zkd.ops.client.subtree import counters, key_values, lines, portable
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.lines import SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import Found, Progress, is_keeper, read, subtree, total_of
@@ -61,6 +61,7 @@ def examined(
     is for the new znodes of etcd or consul.
     """
     if form != "zkd":
+        portable.refuse_masked(acl, "--acl", "specify the user's real hash")
         keys, top = key_values.parse(file.read(), form, name, acl or WORLD_ALL), top or "/"
         tally = CounterTally()
         for znode in map(tally.note, keys.znodes):
@@ -77,9 +78,7 @@ def examined(
             pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
             shutil.copyfileobj(pipe, file)
             file.seek(0)
-        contents = _examined(file, name, top, limit, deletes)
-        file.seek(0)
-        yield contents._replace(znodes=(znode for _, znode in lines.read(file, name)))
+        yield _examined(file, name, top, limit, deletes)
 
 
 def write(
@@ -131,17 +130,21 @@ def copy(
         )
     _require_parent(client, top)
     writer, of_keeper = SubtreeWriter(client, top, ephemerals=ephemerals), is_keeper(client)
-    if mode == AUTO:  # refuse before the first write
-        first = CounterTally()
-        for znode in subtree(client, source, [], acl=False):
-            first.note(znode.relative_to(source, of_keeper))
+
+    def copied(tally: CounterTally, refused: list[str]) -> Iterator[SubtreeZnode]:
+        znodes = (one.relative_to(source, of_keeper) for one in subtree(client, source, refused))
+        return portable.from_source(map(tally.note, znodes), client.full(source))
+
+    first = CounterTally()
+    for _ in copied(first, []):  # refuse before the first write
+        pass
+    if mode == AUTO:
         _plan_counters(writer, first, AUTO)
         mode = KEEP
     total = total_of(client, source) if stat.numChildren else 1
     refused: list[str] = []
-    znodes = (znode.relative_to(source, of_keeper) for znode in subtree(client, source, refused))
     tally = CounterTally()
-    writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
+    writer.write(copied(tally, refused), lambda done: progress("znodes", done, total))
     tally.read_again(client, source, of_keeper)
     _advance(writer, _plan_counters(writer, tally, mode), progress)
     return writer, refused
@@ -209,8 +212,8 @@ def _advance(writer: SubtreeWriter, planned: _CounterPlan, progress: Progress) -
 
 
 def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> ImportFile:
-    """Return the contents of a file, without its znodes. Raises OperatorError if the file cannot
-    be written whole, and if `delete` would remove what the export could not read."""
+    """Return the contents of a file, whose znodes are read again. Raises OperatorError if the file
+    cannot be written whole, and if `delete` would remove what the export could not read."""
     top = to or checked(lines.top_of(source, name))
     source.seek(0)
     known: set[str] = set()
@@ -229,6 +232,8 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
         if fault:
             raise OperatorError(fault, f"{name}, line {number}", "correct the line", code=code)
         _require_size(znode, top, limit, f"{name}, line {number}")
+        mend = "write the real hash, or export again as a user with the admin permission"
+        portable.refuse_masked(znode.acl, f"{name}, line {number}", mend)
         known.add(tally.note(znode).path)
         if znode.kind == lines.EPHEMERAL:
             childless.add(znode.path)
@@ -246,7 +251,10 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     }
     tally.has_only_names = "counters" not in last
     is_old = tally.has_only_names and last["zxid"] is not None
-    return ImportFile(top, (), known, tally, lacks_counters=is_old)
+    source.seek(0)
+    origin = last["path"] if isinstance(last["path"], str) else top
+    znodes = portable.from_source((znode for _, znode in lines.read(source, name)), origin)
+    return ImportFile(top, znodes, known, tally, lacks_counters=is_old)
 
 
 def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:

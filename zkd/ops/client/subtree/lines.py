@@ -93,7 +93,7 @@ def read(
     file: Iterable[bytes], name: str, last: dict[str, Any] | None = None
 ) -> Iterator[tuple[int, SubtreeZnode]]:
     """Every znode of a file with the number of its line; `last` gets the fields of the last line,
-    and the zxid of the first.
+    and the zxid and the path of the first.
 
     Raises OperatorError, which names the line and the cause, where the file is not whole.
     """
@@ -105,7 +105,7 @@ def read(
             _check_first(fields, f"{name}, line {number}")
             begun = True
             if last is not None:
-                last["zxid"] = fields.get("zxid")
+                last.update(zxid=fields.get("zxid"), path=fields.get("path"))
         elif ended:
             raise _fault("there is more data after the last line of the subtree", name, number)
         elif "znodes" in fields:

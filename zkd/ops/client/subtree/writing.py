@@ -19,11 +19,13 @@ from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import ACL, Id
 from zkd.ops.client import requests as rq
 from zkd.ops.client.session import Client, Item, ZkError
+from zkd.ops.client.subtree import portable
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
 from zkd.ops.client.subtree.reading import LOST, TRIES, Found, read, subtree
 from zkd.tree.acl import AclEntry
 from zkd.tree.acl_change import admits_readers_of, between
-from zkd.tree.paths import upwards
+from zkd.tree.paths import CONFIG, upwards
+from zkd.tree.quota import is_usage
 
 BATCH = 500
 BATCH_BYTES = 256 * 1024
@@ -114,7 +116,7 @@ class SubtreeWriter:
             self.counts.ephemerals_skipped += len(batch) - len(wanted)
             if len(wanted) < len(batch):
                 self.skipped += [one.below(self.top) for one in batch if one.kind == EPHEMERAL]
-            if wanted:
+            if wanted := list(portable.for_destination(wanted, self.client.full(self.top))):
                 self._write({znode.below(self.top): znode for znode in wanted})
             done += len(batch)
             progress(done)
@@ -162,7 +164,7 @@ class SubtreeWriter:
                 there[path] = (False, False)
             elif present.code != Err.NO_NODE:
                 raise present
-        paths = list(there)
+        paths = [path for path in there if not self._is_servers(path)]
         for path, present in zip(paths, read(self.client, paths, acl=True), strict=True):
             if isinstance(present, Found):
                 new = znodes[path]
@@ -183,6 +185,11 @@ class SubtreeWriter:
             else:
                 raise present
         return there
+
+    def _is_servers(self, path: str) -> bool:
+        """Whether the servers maintain a znode: the membership, or the usage of a quota."""
+        full = self.client.full(path)
+        return full == CONFIG or is_usage(full)
 
     def _note_closing(self, path: str, old: list[AclEntry], new: list[AclEntry]) -> None:
         if not admits_readers_of(new, old):
@@ -247,6 +254,7 @@ class SubtreeWriter:
         surplus: dict[str, None] = {}
         kept: set[str] = set()
         refused: list[str] = []
+        full_top = self.client.full(self.top)
         try:
             for present in subtree(self.client, self.top, refused, acl=False):
                 znode = present.relative_to(self.top)
@@ -254,7 +262,7 @@ class SubtreeWriter:
                     kept.update(upwards(present.path)[1:])
                     if znode.path and not known(znode.path):
                         self.kept[present.path] = EPHEMERAL
-                elif znode.path and not known(znode.path):
+                elif znode.path and not known(portable.listed_as(znode, full_top)):
                     surplus[present.path] = None
         except ZkError as error:
             if self.plan and error.code == Err.NO_NODE:

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import io
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from zkd.base import budget
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_at, long_at, wrap_int
 from zkd.base.jute.protocol import Perm
 from zkd.base.units import hexadecimal, size
 from zkd.config.omission import Omission
 from zkd.ops.client import requests as rq
-from zkd.ops.client.subtree import exporting, lines, writing
+from zkd.ops.client.subtree import exporting, lines, portable, writing
 from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.local.processes import refresh_tree_file
 from zkd.plugins.api import SnapshotNode
@@ -70,17 +72,16 @@ def export(call: Call) -> Json:
     """A subtree in the format of `zkd subtree export`, and what the file lacks."""
     top, file = call.path(), io.BytesIO()
     subtree = read(call, top, "zkd subtree export", with_data=True)
-    masked = set(_masked(call, subtree.nodes))
-    nodes = (replace(n, acl=acls.redact(n.acl)) if n.path in masked else n for n in subtree.nodes)
-    znodes = (exporting.znode_of(node, top) for node in nodes)
-    count = exporting.export(
-        znodes, top, subtree.zxid, file, lambda *_: None, refused=subtree.hidden
-    )
+    znodes = _as_shown(call, subtree, top)
+    with _refusing("exported"):
+        count = exporting.export(
+            znodes, top, subtree.zxid, file, lambda *_: None, refused=subtree.hidden
+        )
     return {
         "path": top,
         "znodes": count,
         "left_out": first_paths(subtree.hidden),
-        "masked": first_paths(sorted(masked)),
+        "masked": first_paths([]),
         "file": file.getvalue().decode(),
     }
 
@@ -137,23 +138,25 @@ def copy(call: Call) -> Json:
     if call.console.frontends.znodes([top]):
         raise ApiError("node_exists", f"{top} already exists. Choose another path.")
     subtree = read(call, source, "zkd cp", COPIED_MAX, with_data=True)
-    if lacking := subtree.hidden or _masked(call, subtree.nodes):
-        text = f"The ACL of {lacking[0]} hides its data or its digest hashes from you."
-        raise ApiError("no_auth", f"{text} Nothing was copied.")
-    acl_of: dict[str, bytes | None] = {}
+    if subtree.hidden:
+        text = f"The ACL of {subtree.hidden[0]} hides its data from you. Nothing was copied."
+        raise ApiError("no_auth", text)
+    acl_of = {node.path: node.acl for node in subtree.nodes}
     creations: dict[str, rq.WireRequest] = {}
     omission, tally = Omission(call.config.history_omit), CounterTally()
-    for node in subtree.nodes:
-        znode = tally.note(exporting.znode_of(node, source))
+    with _refusing("copied"):
+        shown = map(tally.note, _as_shown(call, subtree, source))
+        znodes = list(portable.from_source(shown, source))
+    for znode in znodes:
         if znode.kind != lines.EPHEMERAL:
-            path = znode.below(top)
-            if omission.omits(node.path, node.data) and not omission.covers(path):
-                text = f"history.omit covers {node.path} but not {path}, so the history would"
+            original, path = znode.below(source), znode.below(top)
+            if omission.omits(original, znode.data) and not omission.covers(path):
+                text = f"history.omit covers {original} but not {path}, so the history would"
                 raise ApiError("refused", f"{text} record its value. Choose a path that it covers.")
             if znode.path:
-                parent = parent_and_name(node.path)[0]
+                parent = parent_and_name(original)[0]
                 caller.demand(acl_of[parent], Perm.CREATE, parent, path)
-            acl_of[node.path], creations[path] = node.acl, writing.creation(path, znode)
+            creations[path] = writing.creation(path, znode)
     if not creations:
         raise ApiError("refused", "An ephemeral znode cannot be copied.")
     wanted = tally.wanted(top)
@@ -163,7 +166,7 @@ def copy(call: Call) -> Json:
     with batches.writer(call, "copy", list(creations.items()), {}, counters) as writer:
         for batch in writer.batches(writing.BATCH):
             writer.send(batch)
-    skipped = len(subtree.nodes) - len(creations)
+    skipped = len(znodes) - len(creations)
     return {"path": top, "created": len(creations), "ephemerals_skipped": skipped}
 
 
@@ -237,15 +240,22 @@ def _catch_up(call: Call, reader: TreeReader) -> None:
         refresh_tree_file(call.config, deadline - time.monotonic())
 
 
-def _masked(call: Call, nodes: Iterable[SnapshotNode]) -> list[str]:
-    """The znodes whose ACLs have hashes that the caller may not see."""
-    return [
-        node.path
-        for node in nodes
-        if node.acl is not None
-        and not call.caller.may(node.acl, Perm.ADMIN, node.path)
-        and acls.redact(node.acl) != node.acl
-    ]
+def _as_shown(call: Call, subtree: Subtree, top: str) -> Iterator[lines.SubtreeZnode]:
+    """Yield the znodes of a subtree, with their ACLs as getACL shows them to the caller."""
+    for node in subtree.nodes:
+        sees_hashes = node.acl is None or call.caller.may(node.acl, Perm.ADMIN, node.path)
+        shown = node if sees_hashes else replace(node, acl=acls.redact(node.acl))
+        yield exporting.znode_of(shown, top)
+
+
+@contextmanager
+def _refusing(verb: str) -> Iterator[None]:
+    """Raise what portable.py refuses as ApiError."""
+    try:
+        yield
+    except OperatorError as error:
+        text = f"Nothing was {verb}. At {error.where}, {error.what}: {error.mend}."
+        raise ApiError("no_auth" if error.code == "masked_hash" else "refused", text) from None
 
 
 def first_paths(paths: list[str]) -> Json:

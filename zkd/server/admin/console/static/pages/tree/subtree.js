@@ -51,16 +51,13 @@ function Export({ path, onClose }) {
     setTimeout(URL.revokeObjectURL, KEEP_FILE_MS, href);
   }
 
-  const summary = ({ znodes, left_out, masked }) => html`
+  const summary = ({ znodes, left_out }) => html`
     <p>
       The file has ${plural(znodes, "znode")} with data and
       ACLs (${bytes(file.size)}). <code>zkd subtree import</code> reads it.
     </p>
     <${Some} some=${left_out} title="${plural(left_out.count, "znode")} left out">
       The file lacks what you may not read, and everything below it.
-    <//>
-    <${Some} some=${masked} title="${plural(masked.count, "ACL")} without digest hashes">
-      You lack the admin permission there. After an import, these digest entries match nobody.
     <//>
   `;
   return html`
