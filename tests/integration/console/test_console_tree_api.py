@@ -169,6 +169,34 @@ def test_values_are_found_only_where_the_caller_can_list_and_read(
     assert api.code("GET", "/search/values", q="x" * 1001) == "bad_request"
 
 
+def test_a_search_has_the_latest_writes() -> None:
+    with server(MONITORED | {"flush.interval": "1h"}, frontends=1) as own:
+        api, client = Api(port_of(own)), own.client(timeout=60)
+        client.create("/fresh", b"max=5")
+        assert [match["path"] for match in api.pages("/search", "matches", q="fre")] == ["/fresh"]
+        client.set("/fresh", b"max=9")
+        assert api.pages("/search/values", "matches", q="max=5") == []
+
+
+@pytest.mark.parametrize(
+    ("path", "reason"),
+    [
+        ("copy", "begin with a slash"),
+        ("/copy/", "end with a slash"),
+        ("/a//b", "two slashes"),
+        ("/a/.", '"."'),
+        ("/a.b/\U0001f600", "U+1F600"),
+    ],
+)
+def test_an_invalid_path_is_refused_with_the_reason(api: Api, path: str, reason: str) -> None:
+    for answer in [
+        api.send("POST", "/znode", {"data": ""}, path=path),
+        api.send("POST", "/subtree/copy", {"to": path}, path="/app"),
+    ]:
+        assert answer.json["code"] == "bad_request"
+        assert_facts(answer.json["error"], reason)
+
+
 # -- subtrees ------------------------------------------------------------------------------------
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -15,6 +16,7 @@ from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 from zkd.base.jute.protocol import Perm
+from zkd.ops.archive import moments
 from zkd.ops.client.subtree import lines
 from zkd.server.admin.console.acl_routes import LOSSES
 
@@ -212,3 +214,70 @@ def test_deeply_nested_json_is_shown_as_it_is_stored(
     tab.open("tree", path=f"/{name}")
     expect(tab.page.locator("pre.data")).to_be_visible()
     assert tab.page.locator("pre.data").text_content() == text
+
+
+@pytest.mark.suite("console")
+def test_a_search_is_repeated_by_enter_and_after_a_save(tab: Tab, alice: KazooClient) -> None:
+    box = tab.page.get_by_role("searchbox", name="Search names")
+    tab.open("tree", path="/")
+    box.fill("max=")
+    box.press("Enter")
+    tab.shows("No znode matches", "Choose Values to search the data")
+    tab.button("Values").click()
+    tab.shows("No znode matches", "the values that you may read")
+    alice.create("/pool", b"max=5")
+    box.press("Enter")
+    tab.link("/pool").click()
+    tab.button("Edit").click()
+    tab.page.get_by_label("Data of version").fill("max=9")
+    tab.button("Save").click()
+    expect(tab.page.locator(".excerpt")).to_have_text("max=9")
+
+
+@pytest.mark.suite("console")
+def test_a_search_ignores_spaces_and_slashes_at_its_end(tab: Tab, alice: KazooClient) -> None:
+    alice.create("/shop/payments", makepath=True)
+    box = tab.page.get_by_role("searchbox", name="Search names")
+    tab.open("tree", path="/")
+    box.fill("paym ")
+    box.press("Enter")
+    expect(tab.page.locator(".entries .name")).to_have_text("/shop/payments")
+    box.fill(" /shop/payments/ ")
+    box.press("Enter")
+    expect(tab.page.locator(".znode-head h2").first).to_contain_text("payments")
+
+
+@pytest.mark.suite("console")
+def test_the_list_goes_to_the_chosen_child_and_pages_from_there(
+    tab: Tab, alice: KazooClient
+) -> None:
+    with alice.transaction() as multi:
+        multi.create("/big")
+        for number in range(400):
+            multi.create(f"/big/child-{number:03}")
+    first, chosen = tab.page.locator(".entries .name").first, tab.page.locator("li [aria-current]")
+    tab.open("tree", path="/big/child-249")
+    tab.page.reload()
+    expect(chosen).to_contain_text("child-249")
+    expect(chosen).to_be_in_viewport()
+    for button, name in [("Next", 299), ("Previous", 199), ("Previous", 99), ("Previous", 0)]:
+        tab.button(f"{button} page").click()
+        expect(first).to_have_text(f"child-{name:03}")
+    tab.shows("1–100 of 400")
+    tab.open("tree", path="/big/child-099")
+    expect(chosen).to_be_in_viewport()
+
+
+@pytest.mark.suite("console")
+@pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin", "America/St_Johns", "Asia/Kathmandu"])
+def test_a_time_names_its_zone_as_the_commands_read_it(
+    tab: Tab, server: testing.Server, alice: KazooClient, zone: str
+) -> None:
+    path, stat = alice.create("/timed-", sequence=True, include_data=True)
+    with contextlib.closing(
+        Tab(tab.page.context.browser, port_of(server), timezone_id=zone)
+    ) as own:
+        own.open("tree", path=path, tab="details")
+        shown = own.page.locator(".facts dd").first.inner_text()
+    assert re.search(r"( UTC|[+-]\d\d:\d\d)$", shown)
+    assert moments.time_in(shown, now_ms=0).time_ms == stat.ctime // 1000 * 1000

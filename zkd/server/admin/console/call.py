@@ -65,10 +65,7 @@ class Call:
 
     def path(self, default: str = "") -> str:
         """The argument `path`, which must be a valid path of a znode."""
-        path = self.text("path") or default
-        if not is_valid(path):
-            raise ApiError("bad_request", "`path` must be the path of a znode, such as /app/a.")
-        return path
+        return valid_path(self.text("path") or default, "path")
 
     def number(self, name: str, default: int | None, least: int, most: int) -> int:
         """A whole number within two limits. Without a default it must be given."""
@@ -143,6 +140,28 @@ class Call:
             "user": user_in(own),
             "identities": [{"scheme": scheme, "id": name} for scheme, name in names],
         }
+
+
+def valid_path(path: object, field: str) -> str:
+    """The value of a field that must be the path of a znode. Raises ApiError with the reason."""
+    if not isinstance(path, str) or not path:
+        text = f"`{field}` must be the path of a znode, such as /app/a."
+    elif is_valid(path):
+        return path
+    elif not path.startswith("/"):
+        text = "A path must begin with a slash, such as /app/a."
+    elif path.endswith("/"):
+        text = "A path must not end with a slash. Remove it."
+    elif "//" in path:
+        text = "A path must not have two slashes in a row. Remove one."
+    elif refused := next((one for one in path if not is_valid(f"/a{one}a")), None):
+        text = (
+            f"A name must not contain the character U+{ord(refused):04X}. ZooKeeper does not allow "
+            "control characters, private-use characters, or those from U+FFF0 on, such as emoji."
+        )
+    else:
+        text = 'A name must not be "." or "..". Choose another name.'
+    raise ApiError("bad_request", text)
 
 
 # -- the members that a route asks -----------------------------------------------------------------

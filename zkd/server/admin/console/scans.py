@@ -33,6 +33,9 @@ CACHE_BYTES: Final = 2 << 20
 SLICE_ROWS: Final = 5000
 SHORT_WAIT_S: Final = 0.5
 """The wait for a flush where a late answer is worse than an old one."""
+FLUSH_PAUSE_S: Final = 0.2
+"""The wait before a flush that one request demands. It limits how many flushes callers can cause,
+and is short enough that a user does not notice it."""
 RANGE: Final = "FROM node WHERE (parent, name) > (?, ?) AND parent < ? ORDER BY parent, name"
 BETWEEN: Final = "parent = ? AND name > ? AND name < ?"
 
@@ -49,6 +52,15 @@ def tree_file(config: Config, wait_s: float = FLUSH_WITHIN_S) -> Iterator[TreeRe
     except (apsw.Error, OperatorError, ClientRefusal, OSError) as error:
         text = "The tree file cannot be read now. If the error persists, run `zkd check`."
         raise ApiError("unavailable", text) from error
+
+
+@contextmanager
+def present_tree_file(config: Config) -> Iterator[TreeReader]:
+    """As `tree_file`, but with the changes up to now."""
+    time.sleep(FLUSH_PAUSE_S)
+    refresh_tree_file(config, age_s=0.0)
+    with tree_file(config, SHORT_WAIT_S) as reader:
+        yield reader
 
 
 def slices(

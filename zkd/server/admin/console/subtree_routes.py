@@ -34,7 +34,7 @@ from zkd.server.admin.console import (
     tree_routes,
     values,
 )
-from zkd.server.admin.console.call import Call
+from zkd.server.admin.console.call import Call, valid_path
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.storage.files import tree_path
@@ -43,7 +43,7 @@ from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
 from zkd.tree import ephemeral, rewrite
 from zkd.tree import stat as stats
-from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid, parent_and_name
+from zkd.tree.paths import ROOT, SYSTEM, is_below, parent_and_name
 from zkd.tree.stat import CVERSION, data_length, num_children, owner
 from zkd.tree.tenants import TenantIdentities
 from zkd.zab.zxid import counter_of
@@ -129,9 +129,7 @@ def delete(call: Call) -> Json:
 
 def copy(call: Call) -> Json:
     """Copy a subtree with its ACLs and sequence counters, but without ephemeral znodes."""
-    source, top, caller = call.path(), call.body.get("to"), call.caller
-    if not isinstance(top, str) or not is_valid(top):
-        raise ApiError("bad_request", "`to` must be the path of a znode, such as /app/b.")
+    source, top, caller = call.path(), valid_path(call.body.get("to"), "to"), call.caller
     if is_below(top, source) or is_below(top, SYSTEM):
         raise ApiError("refused", f"The copy cannot be inside its source, or inside {SYSTEM}.")
     call.parent(top, Perm.CREATE)

@@ -172,7 +172,8 @@ def _matches(
         tops = [call.path(ROOT), *own_tops]
         call.znode(tops[0])
     matches: list[Json] = []
-    with scans.tree_file(call.config) as reader:
+    tree_file = scans.tree_file if call.text("cursor") else scans.present_tree_file
+    with tree_file(call.config) as reader:
         deadline = time.monotonic() + SEARCH_WITHIN_S
         for top in (top for top in tops if top >= begun):
             after = place if top == begun else None

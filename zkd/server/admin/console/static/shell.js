@@ -1,7 +1,7 @@
 // The frame around every page: navigation, the user, and the state of the connection.
 
 import { get, send } from "./lib/api.js";
-import { clock, plural } from "./lib/format.js";
+import { moment, plural } from "./lib/format.js";
 import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries.js";
 import { useLoad } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
@@ -167,7 +167,7 @@ export function Shell({ me, away }) {
           away &&
           html`
             <${Notice} tone="critical" role="alert" title="This server is not responding">
-              ${overview.data && `The data shown is from about ${clock(overview.data.time_ms)}. `}
+              ${overview.data && `The data shown is from about ${moment(overview.data.time_ms)}. `}
               The console keeps trying. Every other member has its own console.
             <//>
           `

@@ -36,20 +36,18 @@ export const seconds = orMissing((value) => {
 
 // A time is anything that `new Date` takes. It is shown in the browser's time zone.
 
-export const clock = orMissing((time) => {
+/** Formats a time with its date and its zone, in a form that `zkd undo --at` accepts. */
+export const moment = orMissing((time) => {
   const date = new Date(time);
-  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
+  const ahead = -date.getTimezoneOffset();
+  const offset = [Math.trunc(ahead / 60), ahead % 60].map((part) => two(Math.abs(part))).join(":");
+  const zone = ahead === 0 ? " UTC" : `${ahead > 0 ? "+" : "-"}${offset}`;
+  return `${date.getFullYear()}-${dayTick(date)} ${minuteTick(date)}:${two(date.getSeconds())}${zone}`;
 });
 
-export const dateAndClock = orMissing((time) => {
-  const date = new Date(time);
-  return `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())} ${clock(time)}`;
-});
-
-/** Formats a time, with its date unless that is today's. */
-export const moment = orMissing((time) =>
-  new Date(time).toDateString() === new Date().toDateString() ? clock(time) : dateAndClock(time),
-);
+/** The labels of an axis, which has no room for a `moment`. */
+export const dayTick = (date) => `${two(date.getMonth() + 1)}-${two(date.getDate())}`;
+export const minuteTick = (date) => `${two(date.getHours())}:${two(date.getMinutes())}`;
 
 export const ago = orMissing((time) => {
   const passed = Math.round((Date.now() - new Date(time)) / 1000);

@@ -53,28 +53,33 @@ export function useApi(route, parameters, options) {
 
 /**
  * Loads one page of a list. Adds `first`, the number of items before the page, and the functions
- * `previous` and `next`, which are null at the ends.
+ * `previous` and `next`, which are null at the ends. `startAt` moves the list's beginning to a cursor,
+ * which is then `start`, and makes `first` null.
  */
 export function usePages(route, parameters, options) {
   const key = JSON.stringify([route, parameters]);
   const [place, setPlace] = useState({});
-  const cursors = place.key === key ? place.cursors : [];
-  const query = { ...parameters, cursor: cursors.at(-1) };
-  const first = cursors.length * parameters.limit;
+  const { cursors, start } = place.key === key ? place : { cursors: [] };
+  const query = { ...parameters, cursor: cursors.at(-1) ?? start };
+  const first = start ? null : cursors.length * parameters.limit;
   const load = async () => ({ ...(await get(route, query)), first });
   const page = useLoad(JSON.stringify([route, query]), load, { ...options, keep: true });
   const following = page.data?.next;
+  const turn = (passed) => setPlace({ key, start, cursors: passed });
   return {
     ...page,
-    first: page.data?.first ?? 0,
-    previous: cursors.length ? () => setPlace({ key, cursors: cursors.slice(0, -1) }) : null,
-    next: following ? () => following !== cursors.at(-1) && setPlace({ key, cursors: [...cursors, following] }) : null,
+    first: page.data ? page.data.first : 0,
+    start,
+    startAt: (cursor) => setPlace({ key, start: cursor, cursors: [] }),
+    previous: cursors.length ? () => turn(cursors.slice(0, -1)) : null,
+    next: following ? () => following !== query.cursor && turn([...cursors, following]) : null,
   };
 }
 
 /**
  * Collects `field` from a route whose pages may be empty although more follow. The data are the
- * items so far, and `page` is the last answer. `more` is null at the end. A new `revision` starts again.
+ * items so far, `page` is the last answer, and `time` is that of the first. `more` is null at the end. A new
+ * `revision` starts again.
  */
 export function useScan(route, parameters, field, revision = null) {
   const key = JSON.stringify([route, parameters, revision]);
@@ -89,7 +94,7 @@ export function useScan(route, parameters, field, revision = null) {
       [items, cursor] = [[...items, ...page[field]], page.next];
       if (!cursor || page[field].length || document.hidden) break;
     }
-    return { key, items, cursor, page, from: start.cursor };
+    return { key, items, cursor, page, from: start.cursor, time: start.time ?? Date.now() };
   }
 
   const { data, error, reload } = useLoad(JSON.stringify([key, start.cursor]), load, { keep: true });
@@ -97,6 +102,7 @@ export function useScan(route, parameters, field, revision = null) {
   return {
     data: own?.items,
     page: own?.page,
+    time: own?.time,
     error,
     reload,
     busy: own?.from !== start.cursor,

@@ -1,7 +1,7 @@
 // One session: its connection, recent requests, ephemeral znodes and watches, and the button that closes it.
 
 import { send } from "../lib/api.js";
-import { bytes, count, dateAndClock, MISSING, milliseconds, moment, plural } from "../lib/format.js";
+import { bytes, count, MISSING, milliseconds, moment, plural } from "../lib/format.js";
 import { html, useState } from "../lib/libraries.js";
 import { useLoad } from "../lib/load.js";
 import { link } from "../lib/router.js";
@@ -60,7 +60,7 @@ function Details({ session }) {
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", over TLS"}`],
     !session.standalone && ["Server", session.server],
     ["Identities", session.identities?.length ? session.identities.map(identity) : "anonymous"],
-    ["Connected", dateAndClock(session.established_ms)],
+    ["Connected", moment(session.established_ms)],
     ["Timeout", milliseconds(session.timeout_ms)],
     ["Last request", `${session.operation ?? MISSING}, ${milliseconds(session.idle_ms)} ago`],
     ["Mean latency", milliseconds(session.latency_ms)],

@@ -1,6 +1,6 @@
 // The sessions that are connected to the members.
 
-import { count, milliseconds, moment } from "../lib/format.js";
+import { ago, count, milliseconds, moment } from "../lib/format.js";
 import { html } from "../lib/libraries.js";
 import { usePages } from "../lib/load.js";
 import { amend } from "../lib/router.js";
@@ -42,7 +42,7 @@ const FIGURES = [
     title: "Connected",
     ...largestFirst("established_ms"),
     kind: "number minor",
-    cell: (session) => moment(session.established_ms),
+    cell: ({ established_ms }) => html`<span title=${moment(established_ms)}>${ago(established_ms)}</span>`,
   },
 ];
 

@@ -1,6 +1,6 @@
 // Line charts of values over time, drawn by uPlot.
 
-import { clock, moment } from "../lib/format.js";
+import { minuteTick, moment } from "../lib/format.js";
 import { html, uPlot, useEffect, useRef, useState } from "../lib/libraries.js";
 import { useTheme } from "../lib/theme.js";
 
@@ -22,7 +22,7 @@ function options(figure, { format, whole, span, onCursor }) {
   const style = getComputedStyle(figure);
   const colours = [...figure.querySelectorAll(".swatch")].map((swatch) => getComputedStyle(swatch).color);
   const axis = { stroke: style.color, font: `11px ${style.fontFamily}`, ticks: { show: false } };
-  const times = (_plot, splits) => splits.map((second) => clock(second * 1000).slice(0, 5));
+  const times = (_plot, splits) => splits.map((second) => minuteTick(new Date(second * 1000)));
   return {
     width: figure.clientWidth,
     height: HEIGHT,

@@ -92,6 +92,10 @@ export function CodeField({ label, path, text, plain, view, onInput }) {
   useEffect(() => {
     view.current.dispatch({ effects: language.reconfigure(grammar ? cm.LRLanguage.define({ parser: grammar }) : []) });
   }, [grammar]);
+  // A dialog learns of unsaved text by this event, which CodeMirror does not send for pasted or initial text.
+  useEffect(() => {
+    if (text) host.current.dispatchEvent(new InputEvent("input", { bubbles: true }));
+  }, [text]);
   useLayoutEffect(() => {
     pause.current = setTimeout(() => setVerdict(validate(syntax, text)), TYPING_PAUSE_MS);
     return () => clearTimeout(pause.current);

@@ -13,7 +13,7 @@ export function Choice({ label, options, value, onChange, kind = "segments" }) {
   return html`<div class=${kind} role="group" aria-label=${label}>${options.map(option)}</div>`;
 }
 
-/** A search field. It calls `onSearch` on Enter and, if it is `live`, when typing pauses. */
+/** A search field. It calls `onSearch` on Enter and, if it is `live`, when typing pauses. It trims the text. */
 export function Search({ label, value = "", onSearch, live = true }) {
   const [typed, setTyped] = useState(value);
   const field = useRef();
@@ -26,13 +26,13 @@ export function Search({ label, value = "", onSearch, live = true }) {
   function input({ target }) {
     setTyped(target.value);
     clearTimeout(pause.current);
-    if (live || !target.value) pause.current = setTimeout(onSearch, TYPING_PAUSE_MS, target.value);
+    if (live || !target.value) pause.current = setTimeout(onSearch, TYPING_PAUSE_MS, target.value.trim());
   }
 
   function submit(event) {
     event.preventDefault();
     clearTimeout(pause.current);
-    onSearch(field.current.value);
+    onSearch(field.current.value.trim());
   }
 
   return html`

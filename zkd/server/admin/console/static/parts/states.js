@@ -57,10 +57,11 @@ export function Loaded({ result, children }) {
 
 /** The place in a list of `usePages`, and the buttons to its other pages. */
 export function Pager({ pages, shown, total }) {
+  const range = pages.first === null ? count(shown) : `${count(pages.first + 1)}–${count(pages.first + shown)}`;
   return html`
     <div class="card-foot">
       <span>
-        ${shown > 0 && `${count(pages.first + 1)}–${count(pages.first + shown)}`}
+        ${shown > 0 && range}
         ${total != null && ` of ${count(total)}`}
       </span>
       <div class="actions">

@@ -1,7 +1,7 @@
 // Elections, expiries and other events, as marks in time and as a list.
 
 import { get } from "../../lib/api.js";
-import { capital, clock, dateAndClock, moment, plural } from "../../lib/format.js";
+import { capital, dayTick, minuteTick, moment, plural } from "../../lib/format.js";
 import { html, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
 import { amend } from "../../lib/router.js";
@@ -33,10 +33,7 @@ function Lanes({ events, from, span }) {
         paddingLeft: event.count > 1 && laneOf(event) > 0 ? `${place(event.until_ms) - place(event.time_ms)}%` : 0,
       }}></span>
   `;
-  const tick = (share) => {
-    const time = from + share * span;
-    return span > 86400000 ? dateAndClock(time).slice(5, 10) : clock(time).slice(0, 5);
-  };
+  const tick = (share) => (span > 86400000 ? dayTick : minuteTick)(new Date(from + share * span));
   const inLane = (lane) => events.filter((event) => laneOf(event) === lane && !event.misdated);
   return html`
     <div class="lanes" role="img"

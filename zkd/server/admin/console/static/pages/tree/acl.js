@@ -4,7 +4,7 @@ import { get, send } from "../../lib/api.js";
 import { count, plural } from "../../lib/format.js";
 import { html, useRef, useState } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
-import { Confirm, DialogButton } from "../../parts/dialog.js";
+import { Confirm } from "../../parts/dialog.js";
 import { IconButton } from "../../parts/icon.js";
 import { Badge, Notice } from "../../parts/layout.js";
 import { Loaded } from "../../parts/states.js";
@@ -121,7 +121,7 @@ export function Entries({ entries, schemes, me, asksPassword = true, onChange })
   `;
 }
 
-function Editor({ path, me, onChange, onClose }) {
+export function AclEditor({ path, me, onDone, onClose }) {
   const base = useApi("acl", { path });
   const [edited, setEdited] = useState(null);
   const [current, setCurrent] = useState(null);
@@ -138,12 +138,19 @@ function Editor({ path, me, onChange, onClose }) {
     try {
       await send("PUT", "acl", { path, czxid }, { acl: sent(entries), aversion, force: Boolean(lockout) });
     } catch (error) {
-      if (error.code === "lockout") setLockout(error.message);
-      else if (error.code === "bad_version") await get("acl", { path }).then(setCurrent);
-      else throw error;
-      return false;
+      if (error.code === "lockout") {
+        setLockout(error.message);
+        return false;
+      }
+      if (error.code !== "bad_version") throw error;
+      // The other change may be an earlier attempt, whose answer was lost.
+      const present = await get("acl", { path });
+      if (aclText(present.acl) !== aclText(entries)) {
+        setCurrent(present);
+        return false;
+      }
     }
-    return onChange();
+    return onDone();
   }
 
   const form = ({ schemes }) => html`
@@ -176,11 +183,7 @@ function Editor({ path, me, onChange, onClose }) {
   `;
 }
 
-export const EditAcl = (properties) => html`<${DialogButton} title="Edit ACL" view=${Editor} ...${properties} />`;
-
-/** The same button for a znode that the user may not read, if the user may change its ACL. */
-export function RepairAcl({ path, me, onChange }) {
-  return (
-    useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} me=${me} onChange=${onChange} />`
-  );
+/** The button for a znode that the user may not read, if the user may change its ACL. */
+export function RepairAcl({ path, open }) {
+  return useApi("acl", { path }).data?.may_administer && open(AclEditor, "Edit ACL");
 }

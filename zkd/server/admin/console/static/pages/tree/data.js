@@ -3,12 +3,13 @@
 import { fromBase64, hexDump, jsonTokens, toLossyText, toText } from "../../lib/bytes.js";
 import { drafts } from "../../lib/drafts.js";
 import { useObserved } from "../../lib/events.js";
-import { bytes as size } from "../../lib/format.js";
+import { moment, bytes as size } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
 import { Choice, Copy } from "../../parts/controls.js";
+import { Notice } from "../../parts/layout.js";
 import { Empty } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
-import { Editor } from "./editor.js";
+import { Editor, isNewer } from "./editor.js";
 
 const MAX_COLOURED_TOKENS = 10000;
 const narrow = matchMedia("(max-width: 760px)");
@@ -74,9 +75,29 @@ function Viewer({ znode, children }) {
   `;
 }
 
-export function Data({ znode, me, onChange }) {
-  const [editing, setEditing] = useState(me.may_write && drafts.has(znode.path));
-  const [saved, setSaved] = useState(null);
+/** Offers unsaved text that belongs to an earlier state of the znode. */
+function OldDraft({ base, onOpen, onDiscard }) {
+  const actions = html`
+    <button type="button" class="button" onClick=${onOpen}>Open my text</button>
+    <button type="button" class="button" onClick=${onDiscard}>Discard my text</button>
+  `;
+  return html`
+    <div class="editor">
+      <${Notice} title="You have unsaved text for an earlier value" action=${html`<div class="actions">${actions}</div>`}>
+        You began it from the value that was written at ${moment(base.stat.mtime)}. The present value follows.
+      <//>
+    </div>
+  `;
+}
+
+/**
+ * The viewer or the editor. `result` is the load of the znode, and `loaded` shows a view of that znode, or why there
+ * is none. The editor stays without a znode.
+ */
+export function Data({ path, result, loaded, me, onChange }) {
+  const draft = me.may_write && drafts.get(path);
+  const [editing, setEditing] = useState(draft && !isNewer(result.data, draft.base));
+  const [ended, setEnded] = useState({});
   const button = useRef();
   const edited = useRef(false);
   useLayoutEffect(() => {
@@ -84,21 +105,27 @@ export function Data({ znode, me, onChange }) {
     edited.current = editing;
   }, [editing]);
 
-  function done(stat) {
+  function end(stat) {
+    drafts.delete(path);
     setEditing(false);
-    setSaved(stat?.version);
+    setEnded({ stat });
     onChange();
   }
 
-  if (editing) return html`<${Editor} path=${znode.path} onDone=${done} />`;
-  const reason = whyReadOnly(me, znode);
+  if (editing) return html`<${Editor} path=${path} live=${result} onDone=${end} />`;
+  const edit = () => setEditing(true);
+  const viewer = (znode) => {
+    const reason = whyReadOnly(me, znode);
+    const isSaved = ended.stat?.mzxid === znode.stat.mzxid;
+    return html`
+      <${Viewer} znode=${znode}>
+        <span class="note" role="status">${isSaved ? `Saved as version ${znode.stat.version}` : reason}</span>
+        ${!reason && !draft && html`<button type="button" class="button" ref=${button} onClick=${edit}>Edit</button>`}
+      <//>
+    `;
+  };
   return html`
-    <${Viewer} znode=${znode}>
-      <span class="note" role="status">${saved === znode.stat.version ? `Saved as version ${saved}` : reason}</span>
-      ${
-        !reason &&
-        html`<button type="button" class="button" ref=${button} onClick=${() => setEditing(true)}>Edit</button>`
-      }
-    <//>
+    ${draft && html`<${OldDraft} base=${draft.base} onOpen=${edit} onDiscard=${() => end(null)} />`}
+    ${loaded(viewer)}
   `;
 }

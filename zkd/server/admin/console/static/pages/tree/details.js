@@ -1,13 +1,12 @@
 // The stat, ACL, quota and subtree size of a znode.
 
-import { bytes, count, dateAndClock, MISSING, milliseconds, plural } from "../../lib/format.js";
+import { bytes, count, MISSING, milliseconds, moment, plural } from "../../lib/format.js";
 import { html } from "../../lib/libraries.js";
 import { useApi } from "../../lib/load.js";
-import { DialogButton } from "../../parts/dialog.js";
 import { Bar, Facts } from "../../parts/layout.js";
 import { PathLink, SessionLink } from "../../parts/links.js";
 import { Message } from "../../parts/text.js";
-import { AclTable, EditAcl, PERMISSIONS } from "./acl.js";
+import { AclEditor, AclTable, PERMISSIONS } from "./acl.js";
 import { SubtreeAclEditor } from "./subtree-acls.js";
 
 const mono = (text) => html`<span class="mono">${text}</span>`;
@@ -46,12 +45,12 @@ function Quota({ quota, hidden }) {
   return html`<${Facts} facts=${facts} />`;
 }
 
-export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms, allowed }, me, onChange }) {
-  const editing = { path, me, onChange };
+/** `open` makes the button of a dialog. */
+export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms, allowed }, me, open }) {
   const hasSubtree = stat.num_children > 0 && !/^\/zookeeper(\/|$)/.test(path);
   const facts = [
-    ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
-    ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
+    ["Created", stat.ctime ? moment(stat.ctime) : MISSING],
+    ["Changed", stat.mtime ? moment(stat.mtime) : MISSING],
     ["Subtree", stat.num_children ? html`<${Subtree} path=${path} />` : `1 znode, ${bytes(stat.data_length)}`],
     ...["czxid", "mzxid", "pzxid"].map((name) => [name, mono(stat[name])]),
     ...["version", "cversion", "aversion"].map((name) => [name, stat[name]]),
@@ -72,8 +71,8 @@ export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms,
         allowed.includes("a") &&
         html`
           <div class="actions">
-            <${EditAcl} ...${editing} />
-            ${hasSubtree && html`<${DialogButton} title="Edit subtree ACLs" view=${SubtreeAclEditor} ...${editing} />`}
+            ${open(AclEditor, "Edit ACL")}
+            ${hasSubtree && open(SubtreeAclEditor, "Edit subtree ACLs")}
           </div>
         `
       }

@@ -1,12 +1,13 @@
 // Lists of znodes. A list is one stop for the Tab key, and the arrow keys move within it.
 
-import { bytes, compact, MISSING, moment, plural } from "../../lib/format.js";
+import { get } from "../../lib/api.js";
+import { ago, bytes, compact, MISSING, moment, plural } from "../../lib/format.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/libraries.js";
 import { usePages, useScan } from "../../lib/load.js";
-import { childOf, nameOf } from "../../lib/paths.js";
+import { childOf, nameOf, parentOf } from "../../lib/paths.js";
 import { amend, go, link, useRoute } from "../../lib/router.js";
 import { Choice, Search } from "../../parts/controls.js";
-import { Icon } from "../../parts/icon.js";
+import { Icon, IconButton } from "../../parts/icon.js";
 import { Empty, Loaded, More, Pager } from "../../parts/states.js";
 import { directionOf, orderOf, SortButton } from "../../parts/table.js";
 import { Message, Text, visible } from "../../parts/text.js";
@@ -30,6 +31,7 @@ function Cells({ znode: { readable, children, data_length, mtime, ephemeral_owne
   if (!readable) return html`<span class="note main">no access</span>`;
   const main = field === "time" || field === "size" ? field : children ? "children" : "size";
   const cell = (name, content) => html`<span class="note ${name} ${name === main ? "main" : ""}">${content}</span>`;
+  const time = html`<span class="age">${ago(mtime)}</span><span class="exact">${moment(mtime)}</span>`;
   return html`
     ${ephemeral_owner && cell("owner mono", html`<span class="unseen">owned by </span>${ephemeral_owner}`)}
     ${
@@ -42,7 +44,7 @@ function Cells({ znode: { readable, children, data_length, mtime, ephemeral_owne
         `,
       )
     }
-    ${cell("time", mtime ? moment(mtime) : MISSING)} ${cell("size", bytes(data_length))}
+    ${cell("time", mtime ? time : MISSING)} ${cell("size", bytes(data_length))}
   `;
 }
 
@@ -81,6 +83,13 @@ function Entries({ entries, chosen, parameters, field, onLeft, focusInList }) {
   useLayoutEffect(() => {
     list.current.scrollTop = 0;
   }, [entries[0].path]);
+  // Only the list scrolls, which `scrollIntoView` cannot promise.
+  useLayoutEffect(() => {
+    const frame = list.current.getBoundingClientRect();
+    const row = list.current.querySelector("[aria-current]")?.getBoundingClientRect();
+    const isOutside = row && (row.bottom <= frame.top || row.top >= frame.bottom - row.height / 2);
+    if (isOutside) list.current.scrollTop += row.top - frame.top - frame.height / 2;
+  }, [entries[0].path, entries[stop].path]);
   // Opening a znode replaces the list, and the focus continues in the new one.
   useLayoutEffect(() => {
     if (!focusInList) return undefined;
@@ -123,6 +132,27 @@ function Entries({ entries, chosen, parameters, field, onLeft, focusInList }) {
   return html`<ul class="entries" ref=${list} onKeyDown=${move}>${entries.map(entry)}</ul>`;
 }
 
+/** Loads a page of children. In the order of names, the list goes to the page that has the `chosen` path. */
+function useChildren(folder, prefix, sort, chosen) {
+  const pages = usePages("children", { path: folder, prefix, sort, limit: PAGE }, { every: 5000 });
+  const names = pages.data?.children.map(({ name }) => name);
+
+  /** Lets the list begin `distance` children before a name. After an error, the list stays where it is. */
+  const startBefore = (name, distance) =>
+    get("children", { path: folder, sort: "-name", cursor: name, limit: distance + 1 }).then(
+      ({ children }) => pages.startAt(children[distance]?.name),
+      () => null,
+    );
+
+  const previous = pages.previous ?? (pages.start && (() => startBefore(names[0] ?? pages.start, PAGE)));
+  useEffect(() => {
+    if (sort !== "name" || prefix || !names || chosen === folder || parentOf(chosen) !== folder) return;
+    const name = nameOf(chosen);
+    if ((previous && name < names[0]) || (pages.next && name > names.at(-1))) startBefore(name, PAGE / 2);
+  }, [chosen, Boolean(names)]);
+  return { ...pages, previous };
+}
+
 /**
  * One page of the children of `folder`. `above` is the path one level up, if there is one. `changes` counts the user's
  * changes, which are shown at once.
@@ -131,7 +161,7 @@ export function Children({ folder, above: up, chosen, tab, changes, focusInList 
   const [prefix, setPrefix] = useState("");
   const [sort, setSort] = useState(sorts.get(folder) ?? "name");
   sorts.set(folder, sort);
-  const pages = usePages("children", { path: folder, prefix, sort, limit: PAGE }, { every: 5000 });
+  const pages = useChildren(folder, prefix, sort, chosen);
   const seen = useRef(changes);
   useEffect(() => {
     if (seen.current !== changes) pages.reload();
@@ -196,21 +226,32 @@ export function Homes({ homes, complete, chosen, tab }) {
   `;
 }
 
-/** The znodes whose names or values contain `q`: below `under`, or else all that the user can reach. */
-export function Matches({ q, under, chosen, tab }) {
+/**
+ * The znodes whose names or values contain `q`: below `under`, or else all that the user can reach. A new `revision`
+ * searches again.
+ */
+export function Matches({ q, under, chosen, tab, revision, onRepeat }) {
   const where = useRoute().parameters.in === "values" ? "values" : null;
-  const scan = useScan(where ? "search/values" : "search", { q, path: under, limit: PAGE }, "matches");
+  const scan = useScan(where ? "search/values" : "search", { q, path: under, limit: PAGE }, "matches", revision);
   const list = (matches) => html`
     ${
       matches.length
         ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, in: where, under, tab }} />`
         : html`
           <${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"}>
-            The search covers the znodes that you may list, and the values that you may read.
+            ${
+              where
+                ? "The search covers the values that you may read, in the znodes that you may list."
+                : "The search covers the names that you may list. Choose Values to search the data."
+            }
           <//>
         `
     }
     <${More} scan=${scan} title="Continue searching" />
+    <div class="card-foot">
+      <span>As of <time>${moment(scan.time)}</time></span>
+      <${IconButton} label="Search again" icon="search" onClick=${onRepeat} />
+    </div>
     ${
       scan.page?.has_all_homes === false &&
       html`

@@ -76,6 +76,8 @@ function Deleted({ path }) {
 function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: where, under, ...given }, onChange }) {
   const path = given.path ?? (!me.may_read_root && homes.length === 1 ? homes[0].path : "/");
   const [changes, setChanges] = useState(0);
+  const [repeats, setRepeats] = useState(0);
+  const repeat = () => setRepeats((last) => last + 1);
   const homeOf = (place) => homes.findLast((home) => isBelow(place, home.path))?.path;
   const home = homeOf(path);
   const isOpen = (place) => (home ? isBelow(place, home) : me.may_read_root);
@@ -83,9 +85,11 @@ function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: whe
   const focusInList = useRef(false);
   const isClosedRoot = path === "/" && !me.may_read_root;
 
-  async function search(text) {
+  async function search(entered) {
+    const text = where === "values" && !entered.startsWith("/") ? entered : entered.replace(/(?<=.)\/+$/, "");
     const exact =
       text.length > 1 && text.startsWith("/") && (await get("znode", { path: text, limit: 1 }).catch(() => null));
+    if (!exact && text === q) repeat();
     // No search from the root or from a home reaches a path that the user had to type.
     const typed = !isOpen(path) && (under ?? folder.data);
     go("tree", exact ? { path: text } : { path, q: text, in: text && where, under: (text && typed) || null });
@@ -115,7 +119,8 @@ function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: whe
         <section class="card listing" aria-label=${q ? "Matches" : "Children"}>
           ${
             q
-              ? html`<${Matches} q=${q} under=${under} chosen=${path} tab=${tab} />`
+              ? html`<${Matches} q=${q} under=${under} chosen=${path} tab=${tab} revision=${changes + repeats}
+                  onRepeat=${repeat} />`
               : html`<${Loaded} result=${folder}>${children}<//>`
           }
           ${/^(\/[^/]+)+$/.test(q ?? "") && html`<${Deleted} path=${q} />`}

@@ -66,7 +66,7 @@ function Plan({ plan: { changed, unchanged, skipped, locked_out, gains, losses }
   `;
 }
 
-export function SubtreeAclEditor({ path, me, onChange, onClose }) {
+export function SubtreeAclEditor({ path, me, onDone, onClose }) {
   const base = useApi("acl", { path });
   const [mode, setMode] = useState("add");
   const [edited, setEdited] = useState({});
@@ -102,7 +102,7 @@ export function SubtreeAclEditor({ path, me, onChange, onClose }) {
       throw error;
     } finally {
       setChanged(null);
-      onChange();
+      onDone();
     }
   }
 

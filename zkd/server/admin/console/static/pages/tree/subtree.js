@@ -176,12 +176,12 @@ function Delete({ path, onDone, onDeleted, onClose }) {
 }
 
 /** The buttons for the subtree at `path`. `result` is the load of its znode, and `open` makes a dialog's button. */
-export function SubtreeTools({ path, result: { data: znode, error }, me, open, onChange }) {
+export function SubtreeTools({ path, result: { data: znode, error }, me, open }) {
   const mayChange = me.may_write && znode && !/^\/(zookeeper(\/|$)|$)/.test(path);
   return html`
     ${znode && open(Export, "Export")}
     ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
     ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
-    ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} me=${me} onChange=${onChange} />`}
+    ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} open=${open} />`}
   `;
 }

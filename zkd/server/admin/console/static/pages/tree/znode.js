@@ -9,7 +9,7 @@ import { amend, go } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Badge } from "../../parts/layout.js";
 import { SessionLink } from "../../parts/links.js";
-import { Empty, Loaded } from "../../parts/states.js";
+import { Empty, Loaded, Loading } from "../../parts/states.js";
 import { Text } from "../../parts/text.js";
 import { Create, Delete } from "./changes.js";
 import { Data } from "./data.js";
@@ -37,6 +37,17 @@ function Summary({ znode: { stat } }) {
   `;
 }
 
+function Missing() {
+  const find = html`
+    <button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>
+  `;
+  return html`
+    <${Empty} icon="search" title="This znode does not exist" action=${find}>
+      If it was deleted, its changes have the deletion. They are shown to users who may delete znodes here.
+    <//>
+  `;
+}
+
 /** `afterDeletion` has the parameters of the page that follows a deletion of the znode. */
 export function Znode({ path, tab, me, afterDeletion, onChange }) {
   const result = useApi("znode", { path }, { every: 5000 });
@@ -48,6 +59,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
     onChange();
   };
   const deleted = () => go("tree", afterDeletion);
+  // The dialogs belong to this component, so that they stay open if the znode is deleted or closed.
   const open = (view, title, kind = "") => html`
     <button type="button" class="button ${kind}" onClick=${() => setDialog({ view, znode })}>${title}</button>
   `;
@@ -65,20 +77,12 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
           onChange=${changed} />
       `;
     if (shown === "changes") return html`<${SubtreeChanges} path=${path} me=${me} onChange=${changed} />`;
-    if (error?.code === "no_node") {
-      const find = html`
-        <button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>
-      `;
-      return html`
-        <${Empty} icon="search" title="This znode does not exist" action=${find}>
-          If it was deleted, its changes have the deletion. They are shown to users who may delete znodes here.
-        <//>
-      `;
-    }
-    const view = shown === "data" ? Data : Details;
-    return html`
-      <${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>
-    `;
+    if (!znode && !error) return html`<${Loading} />`;
+    const absent = error?.code === "no_node" ? html`<${Missing} />` : null;
+    const loaded = (view) => absent ?? html`<${Loaded} result=${result}>${view}<//>`;
+    if (shown === "data")
+      return html`<${Data} path=${path} result=${result} loaded=${loaded} me=${me} onChange=${changed} />`;
+    return loaded(() => html`<${Details} znode=${znode} me=${me} open=${open} />`);
   }
 
   return html`
@@ -100,7 +104,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
         </div>
         <div class="actions">
           ${mayCreate && open(Create, "New child")}
-          <${SubtreeTools} path=${path} result=${result} me=${me} open=${open} onChange=${changed} />
+          <${SubtreeTools} path=${path} result=${result} me=${me} open=${open} />
           ${mayDelete && open(Delete, "Delete", "risky")}
         </div>
       </div>
@@ -110,7 +114,7 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
       ${
         dialog &&
         html`
-          <${dialog.view} path=${path} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted}
+          <${dialog.view} path=${path} znode=${dialog.znode} me=${me} onDone=${changed} onDeleted=${deleted}
             onClose=${() => setDialog(null)} />
         `
       }
