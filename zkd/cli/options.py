@@ -155,7 +155,7 @@ class _ActionName(_Type):
     name, expected = "action", "an action like 0x1a, 0x1a..0x2f or 0x1a..0x2f,0x40..0x41"
 
     def read(self, text: str) -> object:
-        from zkd.ops.restore.actions import read_name
+        from zkd.ops.restore.selection import read_name
 
         return read_name(text)
 

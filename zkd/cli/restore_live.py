@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, redirect_stdout
 from itertools import islice
 from typing import Any, Final
@@ -13,6 +13,7 @@ from typing import Any, Final
 import click
 
 from zkd.base.escape import printable
+from zkd.base.system.termination import ignoring_hangup
 from zkd.base.units import hexadecimal, plural
 from zkd.cli import options, terminal
 from zkd.cli.progress import bar
@@ -23,8 +24,8 @@ from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Outcome, Plan, Preview,
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import Remains
 
-LINES_SHOWN: Final = 20
-"""The limit of each list above a question. --plan and a result have none."""
+LINES_SHOWN: Final = 5
+"""The limit of each list, so that an undo fits on a screen. --plan and --json have none."""
 EFFECTS: Final = {
     "sessions_expire": "all sessions expire, and their ephemeral znodes are deleted",
     "rejected_by_members": "the other members reject this member, unless they are empty or are "
@@ -75,23 +76,20 @@ def print_plan(
         "rejected_by_members": preview.rejected_by_members,
     }
     if as_json:
-        head = _live_report(past, request, plan, Outcome(plan.counts, plan.remains))
+        head = live_report(past, request, plan, Outcome(plan.counts, plan.remains))
         head |= reason_fields("refusal", refusal) | effects | dict(fields or {})
         steps = ({"op": verb, "path": path} for verb, path in plan.steps())
         options.print_json_with_list(head, "plan", steps)
         return
-    for verb, path in islice(plan.steps(), limit):
-        print(verb, printable(path))
-    if limit is not None and plan.counts.total() > limit:
-        print(f"... and {plan.counts.total() - limit} more (--plan shows all)")
-    _print_warnings(plan, request)
+    print_some((f"{verb} {printable(path)}" for verb, path in plan.steps()), limit)
+    print_some(_warnings(plan, request), limit)
     for effect in filter(effects.get, effects):
         print(f"warning: {EFFECTS[effect]}")
     what = "the missing znodes from the state" if request.only_missing else "the state"
     what = f"undo action {action}" if action else f"restore {what} at {past}"
     _print_summary(f"plan to {what}", past, plan.counts)
     if with_remains:
-        _print_remains("would still be different:", plan.remains, limit)
+        print_remains("would still be different:", plan.remains, limit)
     if refusal is not None:
         terminal.tell(f"warning: this restore would currently be refused: {refusal}")
 
@@ -129,9 +127,9 @@ def carry_out(
         if job.way_back is not None:
             click.echo(f"to undo: {printable(job.way_back)}")
         if warns:
-            _print_warnings(job.plan, request)
+            print_some(_warnings(job.plan, request), None)
     try:
-        with bar(as_json) as progress:
+        with ignoring_hangup(), bar(as_json) as progress:
             outcome = job.carry_out(progress)
     except KeyboardInterrupt as interrupt:
         if as_json and job.way_back is not None:
@@ -139,7 +137,7 @@ def carry_out(
         raise
     zxids = {"first_zxid": hex(job.began), "last_zxid": hex(job.session.zxid)}
     if as_json:
-        report = _live_report(past, request, job.plan, outcome)
+        report = live_report(past, request, job.plan, outcome)
         options.print_json(report | zxids | {"undo": job.way_back, **fields})
     else:
         path = printable(request.below)
@@ -151,7 +149,7 @@ def carry_out(
         )
         head = f"undid action {action}" if action else f"restored {what} at {past}"
         _print_summary(head, past, outcome.counts)
-        _print_remains("still different:", outcome.remains)
+        print_remains("still different:", outcome.remains, LINES_SHOWN if request.is_undo else None)
     if job.plan.omitted:
         terminal.tell(
             f"warning: skipped {plural(len(job.plan.omitted), 'znode')} with omitted values "
@@ -166,37 +164,41 @@ def _is_exact(request: Request, plan: Plan, remains: Remains) -> bool:
     return not (remains or plan.omitted or (plan.ephemerals and not request.delete_ephemerals))
 
 
-def _print_remains(head: str, remains: Remains, limit: int | None = None) -> None:
-    lines = remains.lines()
+def print_some(
+    lines: Iterable[str], limit: int | None, indent: str = "", more: str = "--plan shows all"
+) -> None:
+    """Print at most `limit` lines, and count the others."""
+    lines = iter(lines)
+    for line in islice(lines, limit):
+        print(indent + line)
+    if rest := sum(1 for _ in lines):
+        print(f"{indent}... and {rest} more ({more})")
+
+
+def print_remains(head: str, remains: Remains, limit: int | None) -> None:
     if remains:
         print(head)
-    for line in islice(lines, limit):
-        print(f"    {line}")
-    if more := sum(1 for _ in lines):
-        print(f"    ... and {more} more (--plan shows all)")
+    print_some(remains.lines(whole=limit is None), limit and limit + 1, "    ", "--json has all")
 
 
-def _print_warnings(plan: Plan, request: Request) -> None:
-    """Print what a restore leaves out, and what it does besides its writes."""
-    _print_ephemerals(plan, request)
-    for path in plan.omitted:
-        print(f"skip {printable(path)}: the history omits its value (history.omit)")
-    for consequence in (*plan.widened, *plan.exceeded):
-        print(f"warning: {consequence}")
+def _warnings(plan: Plan, request: Request) -> Iterator[str]:
+    """Yield what a restore does besides its writes, and what it leaves out."""
+    for limit in plan.exceeded:
+        yield f"warning: {limit}"
     if plan.damage is not None:
-        print(f"warning: the limits were not checked: {printable(plan.damage)}; see `zkd check`")
+        yield f"warning: the limits were not checked: {printable(plan.damage)}; see `zkd check`"
     if live.has_unknown_tenants(request.server):
-        print("warning: the limits of tenants were not checked; specify the server's CONFIG")
-
-
-def _print_ephemerals(plan: Plan, request: Request) -> None:
-    """Name the ephemerals that are in the way, and what happens to them."""
+        yield "warning: the limits of tenants were not checked; specify the server's CONFIG"
+    for acl in plan.widened:
+        yield f"warning: {acl}"
+    for path in plan.omitted:
+        yield f"skip {printable(path)}: the history omits its value (history.omit)"
     for path, session in plan.ephemerals.items():
         whose = f"session {hexadecimal(session)}"
         if request.delete_ephemerals:
-            print(f"warning: {whose} is not notified that it loses {printable(path)}")
+            yield f"warning: {whose} is not notified that it loses {printable(path)}"
         else:
-            print(f"keep {printable(path)} and its ancestors: {whose} owns it")
+            yield f"keep {printable(path)} and its ancestors: {whose} owns it"
 
 
 def _print_summary(head: str, past: PastTree, counts: Counter[str]) -> None:
@@ -206,7 +208,7 @@ def _print_summary(head: str, past: PastTree, counts: Counter[str]) -> None:
         click.echo(remark, err=True)
 
 
-def _live_report(past: PastTree, request: Request, plan: Plan, outcome: Outcome) -> dict[str, Any]:
+def live_report(past: PastTree, request: Request, plan: Plan, outcome: Outcome) -> dict[str, Any]:
     counts, remains = outcome
     ephemerals = [
         {"path": path, "session": hexadecimal(session)} for path, session in plan.ephemerals.items()

@@ -1,4 +1,4 @@
-"""`zkd undo`: takes back one client's action, or all changes of a subtree since a point in time."""
+"""`zkd undo`: takes back one author's writes, or all changes of a subtree since a point in time."""
 
 from __future__ import annotations
 
@@ -15,19 +15,26 @@ from zkd.base.system import rights
 from zkd.base.system.termination import unwound_on_sigterm
 from zkd.cli import options, restore_live, undo_text
 from zkd.cli.restore_live import LINES_SHOWN
-from zkd.cli.undo_action import KEEP_NEWER, TAKE_OLDER, ActionUndo
+from zkd.cli.undo_action import KEEP_NEWER, TAKE_OLDER, ActionUndo, Period
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
 from zkd.ops.restore import live, undoing
-from zkd.ops.restore.actions import WriteRange
 from zkd.ops.restore.live import Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
+from zkd.ops.restore.selection import EVERYONE, WriteRange, read_author
+from zkd.ops.restore.sequel import Choices
 from zkd.plugins.trees import require_data
 
 
 @click.command()
 @click.argument("path", type=options.ZNODE)
 @options.server()
+@click.option(
+    "--by", metavar="AUTHOR",
+    help="Undo the writes of this login, address or session, such as digest:deploy.",
+)  # fmt: skip
+@click.option("--since", type=options.ZONED_MOMENT, help="With --by: from this point in time on.")
+@click.option("--until", type=options.ZONED_MOMENT, help="With --by: up to this point in time.")
 @click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
 @click.option(
     "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),
@@ -35,8 +42,9 @@ from zkd.plugins.trees import require_data
     "terminal, otherwise newer]",
 )  # fmt: skip
 @click.option(
-    "--take-older", "older", type=options.ZNODE, multiple=True, metavar="PATH",
-    help="Take the older state in the conflict at this znode; may be repeated.",
+    "--take-older", "older", multiple=True, metavar="PATH|AUTHOR",
+    help="Take the older state in the conflict at this znode, or in the conflicts with this "
+    "author; may be repeated.",
 )  # fmt: skip
 @options.at("Undo all changes of the subtree after this point in time.")
 @options.before("Undo all changes of the subtree from this transaction on.")
@@ -50,6 +58,9 @@ from zkd.plugins.trees import require_data
 def undo(
     path: str,
     target: Target,
+    by: str | None,
+    since: Moment | None,
+    until: Moment | None,
     action: list[WriteRange] | None,
     conflicts: str | None,
     older: tuple[str, ...],
@@ -61,42 +72,55 @@ def undo(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Undo what one client did at and below PATH, and keep what others have done since.
+    """Undo what one author did at and below PATH, and keep what others have done since.
 
-    The command lists the recent actions, such as a recursive delete, an import or a multi. It shows
-    the plan for one of them, and asks for confirmation. Without a terminal, add --yes. Run it on
+    The command shows its plan, and asks for confirmation. Without a terminal, add --yes. Run it on
     the host of a running server, as root or as the server's user. SERVER may be a client's connect
-    string, and PATH is then relative to its chroot.
+    string, and PATH is then relative to its chroot. The same command again finishes an interrupted
+    undo, or says "already undone" and writes nothing.
 
-    Without --action, the command proposes the last change or the deletion of PATH itself. If the
-    history suggests another mistake, a terminal asks which action is meant. A script then gets the
-    list (`actions` in JSON) and the exit status 2.
+    If you know who and roughly when, say so: `--by digest:deploy --since 10m` selects all writes of
+    that login in the last ten minutes, in any number of sessions.
+
+    Otherwise the command lists the recent actions by author, such as a recursive delete, an import
+    or a script's loop. It proposes the last change or the deletion of PATH itself. If another
+    action can be meant, a terminal asks for it. A script then gets the list (`actions` in JSON) and
+    the exit status 2.
 
     An action's name has ranges of zxids, separated by commas. FIRST..LAST stands for the writes of
     the session that wrote FIRST. Without LAST, the range has all later writes of that session.
+    FIRST..LAST+ adds the later connections of the same author, and AUTHOR@FIRST..LAST has all
+    writes of AUTHOR.
 
     With --at or --before, the whole subtree returns to that point in time instead. That undoes the
     writes of all clients, and deletes newer znodes.
 
     The writes, the exit status and the JSON fields are as for `zkd restore --path`. In addition,
     `authors` lists the ten sessions with the most changes, and `other_changes` counts the rest. For
-    an action, `action` has its name, `conflicts` has the `chosen` state of each conflict, and
-    `overwritten` lists the znodes in which a client's write was lost while the command ran. The
-    first 100 conflicts also have their `newer` and `older` states.
+    an action, `action` has its name, and `conflicts` has the `author` and the `chosen` state of
+    each conflict. The first 100 conflicts also have their `newer` and `older` states. `overwritten`
+    lists the znodes in which a client's write was lost while the command ran. `left_out` lists the
+    larger actions of which this is a part. If nothing was left to do, `already_undone` says who has
+    undone the action, and when.
     """
     moment = at or before
     if at and before:
         raise click.UsageError("specify either --at or --before, not both")
     if moment is None and (only_missing or timeline):
         raise click.UsageError("--only-missing and --timeline require --at or --before")
-    if moment is not None and (action or conflicts or older):
+    if moment is not None and (action or conflicts or older or by):
         raise click.UsageError(
-            "--at and --before undo the writes of all clients: omit --action, --conflicts and "
-            "--take-older"
+            "--at and --before undo the writes of all clients: omit --by, --action, --conflicts "
+            "and --take-older"
         )
+    period = _period(by, since, until, action)
     _check_server(path, target)
     target, chroot = target.on_this_host()
-    path, *older_paths = ((chroot + own).rstrip("/") or "/" for own in (path, *older))
+    path = (chroot + path).rstrip("/") or "/"
+    taken = [
+        (chroot + text).rstrip("/") or "/" if text.startswith("/") else read_author(text)
+        for text in (*older, *[EVERYONE] * (conflicts == TAKE_OLDER))
+    ]
     request = Request(
         target.files,
         path,
@@ -106,7 +130,8 @@ def undo(
         is_undo=True,
     )
     if moment is None:
-        ActionUndo(request, plan, yes, as_json, conflicts, set(older_paths)).run(action)
+        choices = Choices(frozenset(taken))
+        ActionUndo(request, plan, yes, as_json, choices, conflicts is None).run(action or period)
         return
     require_data(request.server)
     source = RestoreSource(None, False, moment, timeline)
@@ -118,6 +143,27 @@ def undo(
             _show_plan(past, request, as_json)
         else:
             _undo(past, request, yes, as_json)
+
+
+def _period(
+    by: str | None, since: Moment | None, until: Moment | None, action: list[WriteRange] | None
+) -> Period | None:
+    """Raise UsageError unless these options are complete."""
+    if by is None:
+        if since or until:
+            raise click.UsageError(
+                "--since and --until require --by; to undo the writes of all clients, use --at"
+            )
+        return None
+    if action:
+        raise click.UsageError("specify either --by or --action, not both")
+    if (author := read_author(by)) in ("", EVERYONE) or since is None:
+        raise click.UsageError(
+            "--by requires an author and --since, as in --by 10.0.0.5 --since 10m"
+        )
+    if since == Moment():
+        raise click.UsageError("--since requires an earlier point in time, such as 10m")
+    return Period(author, since, until or Moment())
 
 
 def _check_server(path: str, target: Target) -> None:
@@ -148,6 +194,7 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
         if (refusal := preview.refusal) is not None:
             raise OperatorError(refusal.text, code=refusal.code)
         authors = undoing.authors_of(preview, restore_live.warn)
+        shown = preview.plan
         asks = not yes and preview.plan.size > 0
         if asks or not as_json:
             with redirect_stdout(sys.stderr if asks else sys.stdout):  # beside the question
@@ -158,14 +205,14 @@ def _undo(past: PastTree, request: Request, yes: bool, as_json: bool) -> None:
     if asks:
         options.confirm("Undo this?", "add --yes to carry out this plan")
     with live.prepared(past, request) as job:
-        if not yes and job.plan.digest != preview.plan.digest:
+        if not yes and not undoing.is_as_shown(job, shown, authors):
             raise undoing.outdated(request.below)
         restore_live.carry_out(job, as_json, undo_text.author_fields(authors), warns=False)
 
 
 def _print_changes(preview: Preview, authors: undoing.Authors, *, whole: bool) -> None:
     """Print the authors, and for a single znode how the undo changes its value."""
-    undo_text.print_authors(authors)
+    undo_text.print_authors(authors, whole=whole)
     plan = preview.plan
     is_single = all(step == (live.CHANGE, preview.request.below) for step in plan.steps())
     if is_single and plan.size and not plan.omitted:

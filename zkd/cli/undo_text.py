@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import islice
+from collections import Counter
+from collections.abc import Sequence
+from itertools import count, groupby
 from typing import Any, Final
 
 from zkd.base.escape import printable
@@ -12,7 +14,7 @@ from zkd.base.omitted import is_omitted, size_of
 from zkd.base.units import plural
 from zkd.cli import terminal
 from zkd.cli.past_trees import data_lines
-from zkd.cli.restore_live import LINES_SHOWN
+from zkd.cli.restore_live import print_some
 from zkd.cli.znodes import data_text
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import time_text
@@ -20,37 +22,50 @@ from zkd.ops.client.text import data_object
 from zkd.ops.reasons import reason_fields
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.finding import FoundActions
+from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.merging import State
 from zkd.ops.restore.reversal import Merge
-from zkd.ops.restore.reverting import TakesOlder
-from zkd.ops.restore.undoing import Authors
+from zkd.ops.restore.selection import author_of, host_of
+from zkd.ops.restore.sequel import Conflict
+from zkd.ops.restore.undoing import AUTHORS_NAMED, Authors
 from zkd.storage.treefile.named import node_at
 from zkd.tree import acl as acls
 from zkd.tree.stat import MTIME
 
 CHARACTERS_SHOWN: Final = 400
 """The limit of one line of a value above a question. --plan has none."""
+VALUE_LINES: Final = 12
+AUTHORS_SHOWN: Final = 3
+CONFLICTS_SHOWN: Final = 3
+"""With these limits, an undo prints at most 40 lines. --plan has none."""
 CONFLICTS_WITH_STATES: Final = 100
 BYTES_OF_STATE: Final = 65_536
 """The limits of the states in JSON. Further conflicts have only their paths."""
 
 
-def print_authors(authors: Authors) -> None:
-    """Print one line for each session."""
+def print_authors(authors: Authors, *, whole: bool) -> None:
+    """Print one line for each author, with the most changes first."""
+    groups: dict[str, list[HistoryEntry]] = {}
     for entry in authors.last:
-        count = authors.counts[entry.session]
-        when = f"{'the last ' * (count > 1)}at {time_text(entry.time_ms)}"
-        terminal.say(f"{plural(count, 'change')} by {_client(entry)}, {when}")
-        if entry.caller is None and entry.author_unknown is not None:
-            terminal.say(f"    {entry.author_unknown.text}")
-    if authors.other_changes:
-        print(f"{plural(authors.other_changes, 'change')} by other sessions")
+        groups.setdefault(author_of(entry), []).append(entry)
+    others = authors.other_changes
+    for number, entries in enumerate(groups.values()):
+        changes, last = sum(authors.counts[one.session] for one in entries), _newest(entries)
+        if number >= AUTHORS_SHOWN and not whole:
+            others += changes
+            continue
+        when = f"{'the last ' * (changes > 1)}at {time_text(last.time_ms)}"
+        terminal.say(f"{plural(changes, 'change')} by {_clients(entries)}, {when}")
+        if last.caller is None and last.author_unknown is not None:
+            terminal.say(f"    {last.author_unknown.text}")
+    if others:
+        print(f"{plural(others, 'change')} by other sessions")
 
 
 def print_values(now: bytes | None, wanted: bytes | None, *, whole: bool) -> None:
     """Print how an undo changes the data of one znode."""
     lines = data_lines(now, wanted)
-    shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:LINES_SHOWN]]
+    shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:VALUE_LINES]]
     if shown:
         print("the undo changes the data:", *shown, sep="\n    ")
     if shown != lines:
@@ -59,48 +74,88 @@ def print_values(now: bytes | None, wanted: bytes | None, *, whole: bool) -> Non
 
 def print_actions(path: str, found: FoundActions) -> None:
     """Print the numbered list from which the user picks an action."""
-    terminal.say(f"recent actions at and below {path}, the newest first:")
-    for number, action in enumerate(found.actions, 1):
-        where = f"{'at' if action.size == 1 else 'in'} {printable(action.path)}"
-        print(f"{number:3}. {action.summary} {where}: --action {action.name}")
-        for _, last, count in action.parts:
-            share = f"{plural(count, 'change')} " * (len(action.parts) > 1)
-            print(f"     {time_text(last.time_ms)}, {share}by {printable(_client(last))}")
-    if found.unlisted:
-        print(
-            f"{plural(found.unlisted, 'further action')} not listed; name a lower path to see more"
-        )
+    terminal.say(f"recent actions at and below {path}:")
+    groups = groupby(found.actions, lambda action: (author_of(action.newest), action.is_routine))
+    numbers = count(1)
+    for (_, is_routine), group in groups:
+        actions = list(group)
+        clients = _clients([run.newest for action in actions for run in action.runs])
+        print(f"{'routine writes ' * is_routine}by {printable(clients)}:")
+        for action in actions:
+            where = f"{'at' if action.size == 1 else 'in'} {action.path}"
+            what = f"{time_text(action.oldest.time_ms)} {action.summary} {where}{_note(action)}"
+            print(f"{next(numbers):3}. {printable(what)}: --action {action.name}")
+    missing = [plural(found.unlisted, "further action")] * bool(found.unlisted)
     if found.since_ms is not None:
-        print(f"actions before {time_text(found.since_ms)} may be missing; see `zkd history -R`")
+        missing.append(f"actions before {time_text(found.since_ms)}")
+    if missing:
+        print(f"not listed: {', and '.join(missing)}; name a lower path, or see `zkd history -R`")
 
 
-def print_conflicts(merge: Merge, takes_older: TakesOlder, *, whole: bool) -> None:
-    """Print both states of each conflict, and which one the plan takes."""
-    for path in islice(merge.conflicts, None if whole else LINES_SHOWN):
-        print_conflict(merge, path, takes_older(path), whole=whole)
-    if not whole and (more := len(merge.conflicts) - LINES_SHOWN) > 0:
-        print(f"... and {plural(more, 'more conflict')} (--plan shows all)")
+def _note(action: Action) -> str:
+    if action.undone is not None:
+        return f" (undone {action.undone})"
+    if mark := action.marks.of_session.get(action.newest.session):
+        return f" (an undo by {mark.by})"
+    return f" (partly undone {action.undos[0]})" if action.undos else ""
 
 
-def print_conflict(merge: Merge, path: str, is_older: bool | None, *, whole: bool) -> None:
-    """Print both states of a conflict. `is_older` is None if the user is about to decide."""
-    print(f"conflict at {printable(path)}: another client has written or deleted it since")
-    for name, tree in (("newer", merge.newer), ("older", merge.older)):
-        mark = " (chosen)" * (is_older is not None and is_older == (name == "older"))
-        if (node := node_at(tree, path)) is None:
-            print(f"    {name}{mark}: the znode does not exist")
+def print_conflicts(merge: Merge, *, whole: bool) -> None:
+    """Print both states of the conflicts that a person may have made, and which one the plan takes.
+    The others are counted by author."""
+    conflicts = merge.conflicts.values()
+    of_author = Counter(conflict.author for conflict in conflicts)
+    rare = [conflict for conflict in conflicts if not conflict.is_routine]
+    rare.sort(key=lambda conflict: of_author[conflict.author])
+    shown = rare if whole else rare[:CONFLICTS_SHOWN]
+    for conflict in shown:
+        print_conflict(merge, conflict, whole=whole)
+    rest = [*rare[len(shown) :], *(conflict for conflict in conflicts if conflict.is_routine)]
+    counted = Counter((one.author, one.is_routine, one.is_older) for one in rest)
+    lines = (
+        f"{plural(number, 'conflict' if is_routine else 'more conflict')} with "
+        f"{'routine writes by ' * is_routine}{printable(author)}: "
+        f"the plan {'takes the older' if is_older else 'keeps the newer'} state"
+        for (author, is_routine, is_older), number in counted.items()
+    )
+    print_some(lines, None if whole else AUTHORS_SHOWN)
+
+
+def print_conflict(merge: Merge, conflict: Conflict, *, whole: bool, is_open: bool = False) -> None:
+    """Print both states of a conflict. `is_open`: the user is about to decide."""
+    path, change = conflict.path, conflict.change
+    who = "another client" if change is None else _clients([change])
+    when = "since" if change is None else f"at {time_text(change.time_ms)}"
+    verb = "written" if node_at(merge.newer, path) else "deleted"
+    print(printable(f"conflict at {path}: {who} has {verb} it {when}"))
+    newer, older = node_at(merge.newer, path), node_at(merge.older, path)
+    for name, node in (("newer", newer), ("older", older)):
+        label = name + " (chosen)" * (not is_open and conflict.is_older == (name == "older"))
+        if node is None:
+            print(f"    {label}: the znode does not exist")
             continue
         data = data_text(node.data)
         if not whole and len(data) > CHARACTERS_SHOWN:
             data = f"{data[:CHARACTERS_SHOWN]}... (--plan shows all)"
-        written = time_text(long_at(node.stat, MTIME))
-        print(f"    {name}{mark}: written at {written}, ACL {printable(','.join(_acl(node.acl)))}")
-        print(f"        {data}")
+        has_same_acl = newer and older and newer.acl == older.acl
+        acl = "" if has_same_acl else f"ACL {printable(','.join(_acl(node.acl)))}, "
+        print(f"    {label}: {acl}{data}")
 
 
 def author_fields(authors: Authors) -> dict[str, Any]:
     named = [_author(entry, authors.counts[entry.session]) for entry in authors.last]
-    return {"authors": named, "other_changes": authors.other_changes}
+    others = authors.other_changes + sum(one["changes"] for one in named[AUTHORS_NAMED:])
+    return {"authors": named[:AUTHORS_NAMED], "other_changes": others}
+
+
+def authors_of(action: Action) -> Authors:
+    """All sessions of an action, with the most changes first."""
+    counts: Counter[int] = Counter()
+    last: dict[int, HistoryEntry] = {}
+    for run in action.runs:
+        counts[run.session] += run.count
+        last.setdefault(run.session, run.newest)
+    return Authors([last[session] for session, _ in counts.most_common()], dict(counts))
 
 
 def action_object(action: Action) -> dict[str, Any]:
@@ -109,14 +164,25 @@ def action_object(action: Action) -> dict[str, Any]:
         "path": action.path,
         "znodes": action.counts,
         "complete": action.is_complete,
-        "authors": [_author(last, count) for _, last, count in action.parts],
+        "routine": action.is_routine,
+        "undone": mark_object(action.undone),
+        **author_fields(authors_of(action)),
     }
 
 
-def conflict_objects(merge: Merge, takes_older: TakesOlder) -> list[dict[str, Any]]:
+def mark_object(mark: Mark | None) -> dict[str, str] | None:
+    return {"by": mark.by, "time": time_text(mark.time_ms)} if mark else None
+
+
+def conflict_objects(merge: Merge) -> list[dict[str, Any]]:
     objects: list[dict[str, Any]] = []
-    for path in merge.conflicts:
-        fields: dict[str, Any] = {"path": path, "chosen": "older" if takes_older(path) else "newer"}
+    for path, conflict in merge.conflicts.items():
+        fields: dict[str, Any] = {
+            "path": path,
+            "author": conflict.change and conflict.author,
+            "routine": conflict.is_routine,
+            "chosen": "older" if conflict.is_older else "newer",
+        }
         if len(objects) < CONFLICTS_WITH_STATES:
             fields["newer"] = _state(node_at(merge.newer, path))
             fields["older"] = _state(node_at(merge.older, path))
@@ -139,21 +205,34 @@ def _acl(acl: bytes | None) -> list[str]:
     return [f"{scheme}:{id_}:{letters(perms)}" for perms, scheme, id_ in entries]
 
 
-def _client(entry: HistoryEntry) -> str:
-    if entry.by_server:
+def _newest(entries: Sequence[HistoryEntry]) -> HistoryEntry:
+    return max(entries, key=lambda entry: entry.zxid)
+
+
+def _clients(entries: Sequence[HistoryEntry]) -> str:
+    """Describe the sessions that have made some changes of one author."""
+    last, sessions = _newest(entries), {entry.session for entry in entries}
+    if last.by_server:
         return "the server"
-    caller = entry.caller
-    known = " from ".join(filter(None, (caller.identity, caller.address))) if caller else ""
-    return f"{known or 'an unknown client'} (session {entry.session:#x})"
+    if last.caller is None:
+        return f"an unknown client (session {last.session:#x})"
+    place, which = last.caller.address, f"session {last.session:#x}"
+    if len(sessions) > 1:
+        hosts = {host_of(entry.caller.address) for entry in entries if entry.caller}
+        place, which = plural(len(hosts), "host"), plural(len(sessions), "session")
+        place = place if len(hosts) > 1 else hosts.pop()
+    if len(sessions) == 2:
+        which = f"sessions {' and '.join(map(hex, sorted(sessions)))}"
+    return f"{' from '.join(filter(None, (last.caller.identity, place)))} ({which})"
 
 
-def _author(entry: HistoryEntry, count: int) -> dict[str, Any]:
+def _author(entry: HistoryEntry, changes: int) -> dict[str, Any]:
     return {
         "session": hex(entry.session),
         "address": entry.caller and entry.caller.address,
         "identity": entry.caller and entry.caller.identity,
         **reason_fields("author_unknown", entry.author_unknown),
-        "changes": count,
+        "changes": changes,
         "zxid": hex(entry.zxid),
         "time": time_text(entry.time_ms),
     }

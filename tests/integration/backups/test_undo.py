@@ -53,21 +53,12 @@ def test_a_change_is_undone_without_the_later_changes_below(
     assert (client.get("/set")[0], client.get("/set/child")[0]) == (b"good", b"new")
     assert client.exists("/set/newer")
     assert re.search(r"(?m)^to undo: zkd undo /set .* --yes$", text), text
-    assert restore("/set")[0] == 0
-    assert client.get("/set")[0] == b"bad"
+    assert_facts(restore("/set")[1], "already undone")
+    assert client.get("/set")[0] == b"good"
 
     client.set_acls("/set", READ_ACL_UNSAFE)
     assert restore("/set")[0] == 0
-    assert (client.get("/set")[0], client.get_acls("/set")[0]) == (b"bad", OPEN_ACL_UNSAFE)
-
-
-def test_an_undone_deletion_counts_as_a_creation(server: Server, restore: Restore) -> None:
-    client = server.client()
-    client.set(client.create("/twice"), b"2")
-    client.delete("/twice")
-    assert restore("/twice")[0] == 0
-    assert_fails(restore("/twice"), "nothing_to_undo")
-    assert client.get("/twice")[0] == b"2"
+    assert (client.get("/set")[0], client.get_acls("/set")[0]) == (b"good", OPEN_ACL_UNSAFE)
 
 
 def test_a_change_between_the_deletions_is_kept(server: Server, restore: Restore) -> None:
@@ -94,7 +85,8 @@ def test_a_deletion_of_many_transactions_is_undone(
     assert run_zkd("shell", "-s", server.hosts, "deleteall", "/all", "-b", 2)[0] == 0
     status, text = run_zkd("undo", "/all", server.data_dir, "--yes", "--json")
     assert status == 0, text
-    report, message = text.splitlines()
+    report, message, warning = text.splitlines()
+    assert_facts(warning, "does not undo another action, which deleted 1 znode")
     assert json.loads(report)["created"] == 12
     assert re.match(r"undoing .*deletion .*/all .*0x\w+ to 0x\w+\b", message)
     assert [client.get(path)[0].decode() for path in paths[1:]] == paths[1:]

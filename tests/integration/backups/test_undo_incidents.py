@@ -232,8 +232,8 @@ def test_a_recursive_setacl_is_undone_beside_newer_data(
 def test_an_import_is_one_action(
     server: Server, app: KazooClient, undo: Undo, run_zkd: RunZkd, tmp_path, monkeypatch
 ) -> None:
-    # A busy machine can pause for more than the usual second between two batches.
-    monkeypatch.setattr("zkd.ops.restore.actions.BATCH_PAUSE_MS", 30_000)
+    # A busy machine can pause for more than the usual time between two batches.
+    monkeypatch.setattr("zkd.ops.restore.actions.PAUSE_MS", 30_000)
     for name in ("both", "new/child"):
         app.create(f"/source/{name}", b"imported", makepath=True)
     for name in ("both", "surplus"):
@@ -244,7 +244,7 @@ def test_an_import_is_one_action(
     options = "--into", "/imported", "--overwrite", "--delete-others", "--yes"
     assert run_zkd("subtree", "import", file, *remote, *options)[0] == 0
     app.create("/imported/new/own")
-    action = report_of(undo("/imported", "--json"))["actions"][1]
+    action = report_of(undo("/imported", "--json"))["actions"][0]
     assert action["znodes"] == {"create": 2, "delete": 1, "setData": 1, "setAcl": 1}
     report = report_of(undo("/imported", "--action", action["action"], "--yes", "--json"))
     assert report["kept"] == [{"path": "/imported/new", "reason": "not_empty"}]
@@ -353,7 +353,7 @@ def test_a_terminal_asks_for_the_action_and_for_each_conflict(
     operator.delete("/asking", recursive=True)
     for name in "ab":
         app.create(f"/asking/{name}", b"new", makepath=True)
-    status, text = answering_on_terminal(monkeypatch, server, "9,2,each,O,,y", "/asking")
+    status, text = answering_on_terminal(monkeypatch, server, "9,1,each,O,,y", "/asking")
     assert status == 0, text
     assert [app.get(f"/asking/{name}")[0] for name in "abc"] == [b"old", b"new", b"old"]
 

@@ -1,4 +1,5 @@
-"""SIGTERM handling for commands with temporary files, which are removed as after Ctrl-C."""
+"""How commands meet signals: SIGTERM removes temporary files as Ctrl-C does, and a lost terminal
+does not end a restore halfway."""
 
 from __future__ import annotations
 
@@ -34,3 +35,16 @@ def unwound_on_sigterm() -> Iterator[None]:
         raise SystemExit(128 + signal.SIGTERM) from None  # process 1 does not end by the signal
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+@contextmanager
+def ignoring_hangup() -> Iterator[None]:
+    """Ignore SIGHUP within this context."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, before)

@@ -1,36 +1,33 @@
-"""Actions: what one client did, as the user of an undo sees and names it. Pure.
+"""Actions: what one author did, as the user of an undo sees and names it. Pure.
 
-An action is a run (runs.py), or several runs that belong together: the attempts of a recursive
-delete, or the batches of an import. Its name lists ranges of zxids. A range stands for the writes
-of one session, which is the session of the range's first transaction. The name therefore keeps its
-meaning while the history grows.
+An action is a run (runs.py), or several runs that belong together: the commands of a loop, the
+batches of an import, the attempts of a recursive delete, or all writes of an undo.
 """
 
 from __future__ import annotations
 
 import posixpath
-import re
-from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
-from zkd.base.jute.changes import TxnChange
 from zkd.base.units import plural
-from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import time_text
-from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Run, RunPage
-from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.tree.paths import upwards
+from zkd.ops.restore.marks import Mark, Marks
+from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Run, RunPage, is_routine
+from zkd.ops.restore.selection import RANGES_MAX, WriteRange, author_of
+from zkd.tree.paths import is_below, upwards
 
 REPEAT_MS: Final = 600_000
 """The longest pause between two attempts of a recursive delete."""
-ATTEMPTS_MAX: Final = 10
-BATCH_PAUSE_MS: Final = 1000
-"""The longest pause between two batches of different kinds that belong to one action."""
-RANGES_MAX: Final = 100
-_RANGE: Final = re.compile(r"(0x[0-9a-f]{1,16})(\.\.(0x[0-9a-f]{1,16})?)?", re.IGNORECASE)
+BUSY_RUNS: Final = 20
+SMALL: Final = 10
+"""A session with more than BUSY_RUNS other runs is an application. Its actions of fewer than SMALL
+changes are routine."""
+RANGES_SPELLED: Final = 3
+"""A loop with more sessions is named by one range."""
 _VERBS: Final = {
     DELETE: "deleted",
     CREATE: "created",
@@ -39,71 +36,59 @@ _VERBS: Final = {
 }
 
 
-class WriteRange(NamedTuple):
-    """The writes of the session of the transaction `first`, up to the zxid `last`."""
-
-    first: int
-    last: int
-
-    def __str__(self) -> str:
-        if self.last == self.first:
-            return hex(self.first)
-        return f"{self.first:#x}..{'' if self.last == MAX_ZXID else hex(self.last)}"
-
-
-def read_name(name: str) -> list[WriteRange] | None:
-    """Return the ranges of an action's name, the oldest first; None if the name is not valid."""
-    ranges = []
-    for text in name.split(","):
-        if (match := _RANGE.fullmatch(text.strip())) is None:
-            return None
-        first = int(match[1], 16)
-        last = int(match[3], 16) if match[3] else MAX_ZXID if match[2] else first
-        ranges.append(WriteRange(first, last))
-    is_valid = len(ranges) <= RANGES_MAX and all(0 < a <= b <= MAX_ZXID for a, b in ranges)
-    return sorted(set(ranges)) if is_valid else None
-
-
 @dataclass(frozen=True)
 class Action:
-    """Runs that are undone together, the newest first. `is_isolated`: the action is no routine,
-    and its sessions did nothing else in the searched part of the history, like a command."""
+    """Runs that are undone together, the newest first. `ranges` select their writes, and `name` is
+    the text for these ranges. `marks` has the undos since the action began."""
 
     runs: Sequence[Run]
-    is_isolated: bool = False
+    ranges: Sequence[WriteRange]
+    name: str
+    marks: Marks = field(default_factory=Marks)
+    is_routine: bool = False
 
     @cached_property
-    def parts(self) -> list[tuple[WriteRange, HistoryEntry, int]]:
-        """Each range with its last change and the number of its changes, the oldest first."""
-        groups: list[list[Run]] = []
-        for run in self.runs:
-            if not (groups and _precedes(run, groups[-1][-1])):
-                groups.append([])
-            groups[-1].append(run)
-        return [
-            (
-                WriteRange(runs[-1].oldest.zxid, runs[0].newest.zxid),
-                runs[0].newest,
-                sum(run.count for run in runs),
-            )
-            for runs in groups
-        ][::-1]
+    def zxids(self) -> frozenset[int]:
+        return frozenset(zxid for run in self.runs for zxid in run.zxids)
 
-    @property
-    def name(self) -> str:
-        return ",".join(str(writes) for writes, _, _ in self.parts)
-
-    @property
-    def first(self) -> int:
-        return min(run.oldest.zxid for run in self.runs)
+    @cached_property
+    def oldest(self) -> HistoryEntry:
+        return min((run.oldest for run in self.runs), key=lambda change: change.zxid)
 
     @property
     def newest(self) -> HistoryEntry:
-        return max((run.newest for run in self.runs), key=lambda change: change.zxid)
+        return self.runs[0].newest
 
     @property
     def is_complete(self) -> bool:
         return all(run.is_complete for run in self.runs)
+
+    @property
+    def is_undo(self) -> bool:
+        return self.marks.is_restored(self.newest)
+
+    @property
+    def is_notable(self) -> bool:
+        """Whether the action may be a mistake that has destroyed something and is not undone."""
+        is_known = self.is_routine or self.is_undo or self.undone is not None
+        return not is_known and self.counts.keys() != {CREATE}
+
+    @cached_property
+    def undos(self) -> list[Mark]:
+        """The undos that concern writes of this action, the newest first."""
+        marks = (mark for mark in self.marks.valid if mark.overlaps(self.path))
+        ends = [change for run in self.runs for change in (run.newest, run.oldest)]
+        return [mark for mark in marks if self._has_first_of(mark) or any(map(mark.includes, ends))]
+
+    def _has_first_of(self, mark: Mark) -> bool:
+        return any(writes.first in self.zxids for writes in mark.ranges)
+
+    @cached_property
+    def undone(self) -> Mark | None:
+        """The last undo, if finished undos cover the whole action."""
+        done = [mark for mark in self.undos if mark.is_finished]
+        is_covered = done and all(any(_covers(mark, run) for mark in done) for run in self.runs)
+        return done[0] if is_covered else None
 
     @cached_property
     def path(self) -> str:
@@ -126,14 +111,14 @@ class Action:
 
     @property
     def summary(self) -> str:
-        """What the client did, such as "deleted 21 znodes"."""
+        """What the author did, such as "deleted 21 znodes"."""
         bound = "" if self.is_complete else "at least "
         counts = self.counts.items()
         return ", ".join(f"{_VERBS[op]} {bound}{plural(count, 'znode')}" for op, count in counts)
 
     def __str__(self) -> str:
         what = {DELETE: "deletion", CREATE: "creation"}.get(op := self.newest.op, op)
-        zxids = " to ".join(map(hex, sorted({self.first, self.newest.zxid})))
+        zxids = " to ".join(map(hex, sorted({self.oldest.zxid, self.newest.zxid})))
         when = f"at {zxids}, {time_text(self.newest.time_ms)}"
         return f"the {what if len(self.counts) == 1 else 'changes'} of {self.path} {when}"
 
@@ -144,11 +129,11 @@ class Action:
                 if op in ops or not ops:
                     yield from entry.zxids
 
-    def includes(self, change: TxnChange) -> bool:
-        return any(
-            last.session == change.session and writes.first <= change.zxid <= writes.last
-            for writes, last, _ in self.parts
-        )
+
+def _covers(mark: Mark, run: Run) -> bool:
+    paths = (path for entry in run.entries.values() for path in entry.zxids)
+    has_ends = mark.includes(run.oldest) and mark.includes(run.newest)
+    return has_ends and all(is_below(path, mark.path) for path in paths)
 
 
 class _Group:
@@ -156,96 +141,92 @@ class _Group:
 
     def __init__(self) -> None:
         self.runs: list[Run] = []
-        self._paths: dict[str, set[str]] = {}
-        """By operation, the znodes of the first `_indexed` runs."""
-        self._indexed = 0
+        self._written: dict[str, set[str]] = {}
+        """By operation, the znodes of the runs."""
 
-    def continues_batches(self, run: Run, batched: Container[Run]) -> bool:
-        """Whether the run and these runs are parts of one import or the like: they follow each
-        other closely, use multis, and write no znode twice."""
-        if not (_closely_precedes(run, self.runs[-1]) and run in batched):
+    def add(self, run: Run) -> None:
+        self.runs.append(run)
+        for op, entry in run.entries.items():
+            self._written.setdefault(op, set()).update(entry.zxids)
+
+    def continues(self, run: Run, *, uses_multis: bool) -> bool:
+        """Whether the run closely precedes these runs, and has not written the state that they
+        have destroyed. Creations are usually a set-up, unless they are part of an import."""
+        later = self.runs[-1]
+        if later.oldest.time_ms - run.newest.time_ms > PAUSE_MS:
             return False
+        if (run.ops == {CREATE}) != (self._written.keys() == {CREATE}) and not uses_multis:
+            return False
+        is_same = run.session == later.session
         return all(
-            paths.isdisjoint(entry.zxids) or {op, later} == {SET_DATA, SET_ACL}
+            paths.isdisjoint(entry.zxids)
+            or ({op, other} <= {SET_DATA, SET_ACL} and (op != other or is_same))
             for op, entry in run.entries.items()
-            for later, paths in self._written().items()
+            for other, paths in self._written.items()
         )
 
-    def repeats_deletion(self, run: Run, is_isolated: bool) -> bool:
-        """Whether the run is an earlier attempt of this deletion by the same client. A single
-        delete is taken to be deliberate."""
-        oldest = self.runs[-1]
+    def repeats_deletion(self, run: Run) -> bool:
+        """Whether the run is an earlier attempt of this deletion. A single delete is taken to be
+        deliberate."""
+        later = self.runs[-1].oldest
         return (
-            (is_isolated or _precedes(run, oldest))
-            and run.count > 1
-            and len(self.runs) < ATTEMPTS_MAX
-            and run.newest.zxid < oldest.oldest.zxid
-            and abs(oldest.oldest.time_ms - run.newest.time_ms) <= REPEAT_MS
-            and _may_be_same_client(run.newest, oldest.newest)
-            and not self._written()[DELETE].issuperset(run.entries[DELETE].zxids)
+            run.count > 1
+            and run.newest.zxid < later.zxid
+            and later.time_ms - run.newest.time_ms <= REPEAT_MS
+            and author_of(run.newest) == author_of(later)
+            and not self._written[DELETE].issuperset(run.entries[DELETE].zxids)
         )
 
-    def _written(self) -> dict[str, set[str]]:
-        for run in self.runs[self._indexed :]:
-            for op, entry in run.entries.items():
-                self._paths.setdefault(op, set()).update(entry.zxids)
-        self._indexed = len(self.runs)
-        return self._paths
 
-
-def actions_of(page: RunPage) -> list[Action]:
+def actions_of(page: RunPage, marks: Marks) -> list[Action]:
     """Join the runs of a page into actions, the newest first."""
     groups: list[_Group] = []
     of_session: dict[int, _Group] = {}
+    loops: dict[str, _Group] = {}
+    """By author, the group of its oldest command so far."""
     deletions: dict[str, _Group] = {}
     """By the top of a deletion, its oldest group so far."""
-    batched = _batched(page.runs)
+    with_multis = {run.session for run in page.runs if run.has_multi}
     for run in page.runs:
-        group = of_session.get(run.session)
-        group = group if group and group.continues_batches(run, batched) else None
-        if run.is_deletion and run.session and not run.is_routine:
-            top, is_isolated = run.entries[DELETE].path(), page.activity[run.session] == 1
-            later = filter(None, map(deletions.get, upwards(top)))
-            group = group or next((g for g in later if g.repeats_deletion(run, is_isolated)), None)
-            if group is None:
-                groups.append(group := _Group())
-            deletions[top] = group
-        elif group is None:
+        author, own = author_of(run.newest), of_session.pop(run.session, None)
+        is_undo = marks.is_restored(run.newest)
+        is_apart = is_undo or not run.session or is_routine([run])
+        is_command = run.is_first and page.activity[run.session] == 1
+        group = own if is_undo else None
+        if not is_apart:
+            own = own if own and own.runs[-1].number + 1 == run.number else None
+            near = own or (loops.get(author) if is_command else None)
+            if near and near.continues(run, uses_multis=run.session in with_multis):
+                group = near
+            elif run.is_deletion:
+                later = filter(None, map(deletions.get, upwards(run.entries[DELETE].path())))
+                attempts = (one for one in later if one is own or page.activity[run.session] == 1)
+                group = next((one for one in attempts if one.repeats_deletion(run)), None)
+        if group is None:
             groups.append(group := _Group())
-        group.runs.append(run)
-        of_session[run.session] = group
-    return [Action(group.runs, _is_isolated(group.runs, page.activity)) for group in groups]
+        group.add(run)
+        if is_undo or not is_apart:
+            of_session[run.session] = group
+        if run.is_first and not is_apart:
+            loops[author] = group
+        if run.is_deletion and not is_apart:
+            deletions[run.entries[DELETE].path()] = group
+    actions = (_action(group.runs, page, marks) for group in groups)
+    return [action for action in actions if action.counts]
 
 
-def _batched(runs: Iterable[Run]) -> set[Run]:
-    """The runs of each burst that has a multi. A burst is runs that closely follow each other."""
-    bursts: list[list[Run]] = []
-    of_session: dict[int, list[Run]] = {}
+def _action(runs: list[Run], page: RunPage, marks: Marks) -> Action:
+    spans: dict[int, tuple[int, int]] = {}
     for run in runs:
-        burst = of_session.get(run.session)
-        if burst is None or not _closely_precedes(run, burst[-1]):
-            bursts.append(burst := [])
-            of_session[run.session] = burst
-        burst.append(run)
-    return {run for burst in bursts if any(one.has_multi for one in burst) for run in burst}
-
-
-def _is_isolated(runs: Iterable[Run], activity: Counter[int]) -> bool:
-    own = Counter(run.session for run in runs if not run.is_routine)
-    return bool(own) and all(session and activity[session] == own[session] for session in own)
-
-
-def _precedes(run: Run, later: Run) -> bool:
-    """Whether the run is the last one of its session before `later`."""
-    return (run.session, run.number) == (later.session, later.number + 1)
-
-
-def _closely_precedes(run: Run, later: Run) -> bool:
-    pause_ms = abs(later.oldest.time_ms - run.newest.time_ms)
-    return _precedes(run, later) and pause_ms <= BATCH_PAUSE_MS
-
-
-def _may_be_same_client(one: HistoryEntry, other: HistoryEntry) -> bool:
-    """Whether nothing shows that two changes come from different hosts or logins."""
-    callers = filter(None, (one.caller, other.caller))
-    return len({(caller.address.rpartition(":")[0], caller.identity) for caller in callers}) < 2
+        spans[run.session] = run.oldest.zxid, spans.get(run.session, (0, run.newest.zxid))[1]
+    ranges = sorted(WriteRange(*span, hex(session)) for session, span in spans.items())
+    newest = runs[0].newest
+    loop = WriteRange(ranges[0].first, newest.zxid, author_of(newest), only_new=True)
+    if len(ranges) > RANGES_SPELLED:
+        selected = {run for run in page.runs if loop.includes(run.oldest)}
+        ranges = [loop] if selected == set(runs) or len(ranges) > RANGES_MAX else ranges
+    name = ",".join(str(writes._replace(by="")) for writes in ranges)
+    is_small = sum(run.count for run in runs) < SMALL
+    is_busy = page.activity[newest.session] - len(runs) > BUSY_RUNS
+    is_steady = not newest.session or (is_small and is_busy) or is_routine(runs)
+    return Action(runs, ranges, name, marks, is_steady)

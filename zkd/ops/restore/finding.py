@@ -1,48 +1,51 @@
-"""Finds the actions at and below a path in a server's history, and the one that needs no choice.
-
-Only the present timeline is read, back to its last gap: a gap may hide a later change, and the
-changes of an earlier timeline may have been discarded. All functions raise OperatorError.
-"""
+"""Finds the actions at and below a path, and the one that needs no choice. All functions raise
+OperatorError."""
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from functools import partial
-from itertools import chain, islice
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import MULTI
 from zkd.base.jute.codec import long_at
-from zkd.ops.archive import scanning
-from zkd.ops.archive.changes import PAUSE_MS, ChangeFinder, HistoryEntry, keys_of
+from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import time_text
-from zkd.ops.archive.segment import Segment
-from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.restore.actions import REPEAT_MS, Action, WriteRange, actions_of
-from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Position, Run, RunPage
+from zkd.ops.restore import naming
+from zkd.ops.restore.actions import BUSY_RUNS, REPEAT_MS, SMALL, Action, actions_of
+from zkd.ops.restore.reading import HistoryReader
+from zkd.ops.restore.runs import (
+    CREATE,
+    DELETE,
+    SET_ACL,
+    SET_DATA,
+    Position,
+    Run,
+    RunPage,
+    is_routine,
+)
+from zkd.ops.restore.selection import WriteRange, author_of
 from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.tree.stat import CZXID, num_children
+from zkd.tree.stat import CZXID
 
 CHANGES_SEARCHED: Final = 500_000
 CHANGES_GLANCED_AT: Final = 10_000
-"""A search begins no further run after this many changes. The lower limit applies if the user need
-not choose."""
+"""A search begins no further run after this many changes, which take some seconds. The lower limit
+applies if the user need not choose."""
 CHANGES_MAX: Final = 3_000_000
-"""After this many changes, a search also stops looking for the beginning of a deletion."""
+RUNS_MAX: Final = 100_000
+"""Beyond these numbers, a search also stops looking for the beginning of an action."""
 RUNS_HELD: Final = 5000
-RUNS_OF_SESSION: Final = 50
-SMALL_RUN: Final = 10
-"""Beyond RUNS_HELD, a search forgets the runs of fewer than SMALL_RUN changes that have
-RUNS_OF_SESSION later runs in their session."""
-LATEST: Final = 5
-LATEST_OF_SESSION: Final = 2
+"""Beyond this number, a search forgets the routine runs of applications."""
+LISTED: Final = 8
 LARGEST: Final = 3
-"""The numbers of actions that are offered."""
+"""The list has LISTED actions, so that it fits on a screen above a plan."""
 PATHS_PROBED: Final = 1000
 
 Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
@@ -51,16 +54,12 @@ Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
 
 @dataclass(frozen=True, slots=True)
 class FoundActions:
-    """Actions, the newest first. `since_ms` is the time at which the search has ended; None if it
-    has reached the first transaction of the server. `unlisted` counts the actions that were found
-    and left out."""
+    """Some actions. `since_ms` is the time at which the search has ended; None if it has reached
+    the first transaction of the server. `unlisted` counts the actions that were left out."""
 
     actions: list[Action]
     since_ms: int | None
     unlisted: int = 0
-
-    def including(self, change: HistoryEntry) -> Action | None:
-        return next((action for action in self.actions if action.includes(change)), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,120 +70,161 @@ class Proposal:
 
     action: Action | None = None
     doubt: OperatorError | None = None
-    related: Sequence[Action] = field(default_factory=list)
+    related: Sequence[Action] = ()
 
 
-def named(
-    timeline: ServerTimeline,
-    path: str,
-    ranges: Iterable[WriteRange],
-    check: Callable[[int], None] = lambda changes: None,
-) -> Action:
-    """Return the writes of these ranges at and below a path. `check` gets the number of changes so
-    far, and may raise to end the search."""
-    runs: list[Run] = []
-    for writes in sorted(ranges, reverse=True):
-        first = next(timeline.segments(writes.first - 1, writes.first), None)
-        if first is None:
-            what = f"the history of this server has no transaction {writes.first:#x}"
-            mend = "check the action's name, or try another member"
-            raise OperatorError(what, path, mend, code="moment_unavailable")
-        (session,) = first.sessions()
-        page, lowest = RunPage(Position(writes.last, {}), math.inf), writes.last
-        for part in _parts(timeline, path, first.after, writes.last):
-            check(page.count)
-            changes = _changes(part, path)
-            page.add([one for one in changes if one.header.session == session], part.first_ms)
-            lowest = part.after
-        if lowest > first.after:
-            raise timeline.gap(first.after, lowest)
-        runs += page.runs
-    if not (action := Action(runs)).counts:
-        what = "this action has changed no znode at or below this path"
-        raise OperatorError(what, path, "check the path and the action", code="no_change_recorded")
-    oldest, begins = runs[-1], timeline.spans()[-1]
-    if oldest.is_deletion and begins.first and oldest.oldest.time_ms - begins.first_ms <= PAUSE_MS:
-        found = _search(timeline, path, CHANGES_GLANCED_AT, oldest.newest.zxid, oldest.newest)
-        oldest.is_complete = (found.including(oldest.newest) or action).is_complete
-    return action
+@dataclass(frozen=True)
+class Finder:
+    """The searches of one command."""
 
+    history: HistoryReader
+    path: str
+    present: Lookup
 
-def choices(timeline: ServerTimeline, path: str, proposal: Proposal) -> FoundActions:
-    """Return the actions to offer: those of the proposal, the latest ones, and the largest ones.
-    No session fills the list, so that a busy application does not hide the mistake."""
-    found = _search(timeline, path, CHANGES_GLANCED_AT if proposal.action else CHANGES_SEARCHED)
-    shown: Counter[int] = Counter()
-    latest = []
-    for action in found.actions:
-        shown[action.newest.session] += 1
-        if shown[action.newest.session] <= LATEST_OF_SESSION and action.newest.session:
-            latest.append(action)
-    notable = sorted(filter(_is_notable, found.actions), key=lambda action: -action.size)
-    own = [*filter(None, [proposal.action]), *proposal.related]
-    by_name = {one.name: one for one in (*latest[:LATEST], *notable[:LARGEST], *own)}
-    actions = sorted(by_name.values(), key=lambda action: (-action.newest.zxid, action.first))
-    unlisted = sum(action.name not in by_name for action in found.actions)
-    return FoundActions(actions, found.since_ms, unlisted)
+    def propose(self) -> Proposal:
+        """Propose to finish an interrupted undo, or else to undo the last change of the znode
+        itself, if nothing else that happened there lately can be meant."""
+        history, path = self.history, self.path
+        if not (spans := history.timeline.spans()):
+            where = history.timeline.store.where
+            raise OperatorError("the history is empty", where, "restore from a backup")
+        if (mark := naming.last_undo(history, path)) and not mark.is_finished:
+            return Proposal(naming.of_mark(history, mark))
+        changes = history.of_znode(path)
+        last = next((one for one in changes if not history.marks(one.zxid).is_restored(one)), None)
+        if last is None:
+            since = time_text(spans[-1].first_ms) + ", and has a gap before" * (len(spans) > 1)
+            what = f"the history has no change of this znode itself since {since}"
+            return self._doubt(what, code="no_change_recorded")
+        if last.op == CREATE:
+            return self._of_creation(last)
+        if last.op not in (DELETE, SET_DATA, SET_ACL):
+            what = "a change of the ensemble's members cannot be undone"
+            raise OperatorError(what, path, "see `zkd ensemble`", code="nothing_to_undo")
+        is_command = last.caller is not None and last.caller.first == last.zxid
+        most = CHANGES_GLANCED_AT if is_command and last.op != DELETE else CHANGES_SEARCHED
+        found = self._search(most, last)
+        whole = next((one for one in found.actions if last.zxid in one.zxids), None)
+        if whole is None and (found.since_ms or 0) < last.time_ms:
+            raise ephemeral_error(path)
+        if whole is None:
+            return self._doubt("clients have written much below this znode since its last change")
+        action = whole
+        if last.op != DELETE:
+            action = naming.named(history, path, [WriteRange(last.zxid, last.zxid)])
+        if action.undone is not None:
+            return Proposal(action)
+        since_ms = -math.inf if whole.is_routine else last.time_ms - REPEAT_MS
+        others = (self._recent if whole.is_routine else found).actions
+        others = [one for one in others if one.newest.time_ms >= since_ms]
+        others = [one for one in others if last.zxid not in one.zxids]
+        return self._judged(action, whole, sorted(others, key=lambda one: -one.size))
 
+    def _judged(self, action: Action, whole: Action, others: list[Action]) -> Proposal:
+        """Decide whether `action` is evident. `whole` includes it, and `others` are recent."""
+        last, path = action.newest, self.path
+        for other in others:
+            is_undone = other.undone and not other.is_undo and path in other.paths()
+            if is_undone and not _repeats(last, other):
+                what = f"this was already undone {other.undone}, and the znode was written since"
+                return self._doubt(what, action)
+        others = [one for one in others if one.is_notable]
+        attempts = [run for run in whole.runs if run.is_deletion]
+        if last.op == DELETE and len(attempts) > 1 and any(run.count > 1 for run in attempts):
+            final = WriteRange(attempts[0].oldest.zxid, last.zxid)
+            what = "this deletion seems to continue an earlier one"
+            return self._doubt(what, whole, naming.named(self.history, path, [final]))
+        own = set(action.paths())
+        if (last.op == SET_ACL or last.cause == MULTI) and not own.issuperset(whole.paths()):
+            return self._doubt("this change is part of a larger action", whole, action)
+        if last.op != DELETE or last.by_server:
+            rivals = [one for one in others if self._has_left_a_loss(one, last)]
+            if rivals:
+                return self._doubt("a client has also deleted znodes here", *rivals, action)
+        is_application = last.op != DELETE and not whole.runs[-1].is_first
+        related = (one for one in others if is_application or not own.issuperset(one.paths()))
+        return Proposal(action, None, list(islice(related, LARGEST)))
 
-def propose(timeline: ServerTimeline, path: str, present: Lookup) -> Proposal:
-    """Propose the action that last changed the znode itself, unless the history suggests that the
-    mistake is another one."""
-    if not (spans := timeline.spans()):
-        raise OperatorError("the history is empty", timeline.store.where, "restore from a backup")
-    last, creation, deletion = _own_changes(timeline, path, present)
-    if last is None:
-        since = time_text(spans[-1].first_ms)
-        what = f"the history has no change of this znode itself since {since}"
-        if len(spans) > 1:
-            what += ", and has a gap before that time"
-        return Proposal(doubt=OperatorError(what, path, code="no_change_recorded"))
-    if last.op == DELETE:
-        return _of_deletion(timeline, last)
-    if last.op not in (CREATE, SET_DATA, SET_ACL):
-        what = "a change of the ensemble's members cannot be undone"
-        raise OperatorError(what, path, "see `zkd ensemble`", code="nothing_to_undo")
-    earlier = deletion and _before(timeline, deletion).including(deletion)
-    if creation is not None and creation.zxid == last.zxid:
-        what = f"this znode itself has not changed since its creation at {last.zxid:#x}"
-        code = "nothing_to_undo"
-        if deletion is not None and last.op == CREATE:
-            what = f"this znode was deleted at {deletion.zxid:#x}, and created again at "
-            what, code = f"{what}{last.zxid:#x}", "node_exists"
-        return Proposal(None, OperatorError(what, path, code=code), [earlier] if earlier else [])
-    proposal = _of_change(timeline, last, present)
-    if not (earlier and creation and deletion):
-        return proposal
-    is_recent = last.time_ms - deletion.time_ms <= REPEAT_MS
-    is_reaction = last.session == creation.session != deletion.session
-    lacks_children = _lacks_znodes(earlier, present)
-    fills_blank = (last.op, creation.size) == (SET_DATA, 0) and (last.version == 1 or is_reaction)
-    # An application has created the znode again, and has begun to write to it.
-    if (lacks_children and (is_recent or is_reaction)) or (
-        is_recent and fills_blank and creation.session != deletion.session
-    ):
-        what = f"this znode was deleted at {deletion.zxid:#x}, and then created again and changed"
-        others = [*filter(None, [proposal.action]), *proposal.related]
-        return _doubtful(what, path, earlier, *others)
-    if is_recent or lacks_children:
-        return Proposal(proposal.action, proposal.doubt, [*proposal.related, earlier])
-    return proposal
+    def _has_left_a_loss(self, other: Action, last: HistoryEntry) -> bool:
+        """Whether an action has deleted what is still missing, or was only created again empty."""
+        deleted = list(islice(other.paths(DELETE), PATHS_PROBED))
+        (node,) = self.present([self.path])
+        if self.path in deleted and node is not None:
+            creation = next(self.history.of_znode(self.path, long_at(node.stat, CZXID)), None)
+            if creation is not None and not creation.size:
+                return True
+        is_deliberate = len(deleted) == 1 and other.newest.zxid < last.zxid and not last.by_server
+        return not is_deliberate and None in self.present(deleted)
 
+    def _of_creation(self, creation: HistoryEntry) -> Proposal:
+        deletions = [one for one in self._recent.actions if self.path in one.paths(DELETE)]
+        if not deletions:
+            what = f"this znode itself has not changed since its creation at {creation.zxid:#x}"
+            return self._doubt(what, code="nothing_to_undo")
+        what = f"this znode was deleted, and created again at {creation.zxid:#x}"
+        return self._doubt(what, deletions[0], code="node_exists")
 
-def whole(timeline: ServerTimeline, path: str, part: Action) -> Action:
-    """Return the action at and below `path` that includes the last change of `part`."""
-    return (
-        _search(timeline, path, CHANGES_SEARCHED, past=part.newest).including(part.newest) or part
-    )
+    def _doubt(self, what: str, *related: Action, code: str = "action_required") -> Proposal:
+        return Proposal(None, OperatorError(what, self.path, code=code), related[: LARGEST + 1])
 
+    def choices(self, proposal: Proposal) -> FoundActions:
+        """Return the actions to offer, author by author. Possible mistakes come first, and routine
+        writes last. No author fills the list."""
+        found = self._search(CHANGES_GLANCED_AT) if proposal.action else self._recent
+        seen: Counter[tuple[str, bool]] = Counter()
+        rank = {}
+        for action in found.actions:
+            seen[key := (author_of(action.newest), action.is_routine)] += 1
+            rank[action.name] = seen[key] > 2 - action.is_routine, *_order(action)
+        largest = sorted((one for one in found.actions if one.is_notable), key=lambda a: -a.size)
+        latest = sorted(found.actions, key=lambda one: rank[one.name])
+        latest = [one for one in latest if not (one.is_routine and rank[one.name][0])]
+        own = [*filter(None, [proposal.action]), *proposal.related]
+        by_name = {one.name: one for one in (*own, *largest[:LARGEST], *latest)}
+        groups: dict[tuple[str, bool], list[Action]] = {}
+        for action in sorted(islice(by_name.values(), LISTED), key=_order):
+            groups.setdefault((author_of(action.newest), action.is_routine), []).append(action)
+        actions = [action for group in groups.values() for action in group]
+        names = {action.name for action in actions}
+        unlisted = sum(not (one.is_routine or one.name in names) for one in found.actions)
+        return FoundActions(actions, found.since_ms, unlisted)
 
-def likeliest(proposal: Proposal, offered: FoundActions) -> Action | None:
-    """The action that an example should name: a related one, or else the largest one by a client
-    that did nothing else there."""
-    commands = (one for one in offered.actions if one.is_isolated and _is_notable(one))
-    return next(iter(proposal.related), None) or max(
-        commands, key=lambda one: one.size, default=None
-    )
+    @cached_property
+    def _recent(self) -> FoundActions:
+        return self._search(CHANGES_SEARCHED)
+
+    def _search(self, most: int, past: HistoryEntry | None = None) -> FoundActions:
+        """Search backward through `most` changes, or until the list is full. With `past`, count
+        only older changes, and end REPEAT_MS before that change."""
+        page = RunPage(Position(MAX_ZXID, {}), math.inf, follows=_is_followed)
+        searched = counted = lowest = 0
+        since_ms, judged_at = None, CHANGES_GLANCED_AT
+        for changes, part in self.history.backwards(self.path):
+            page.add(changes, part.first_ms)
+            searched, lowest = searched + len(changes), part.after
+            counted += len(changes) * (past is None or part.last < past.zxid)
+            since_ms = part.first_ms if page.following() is None else since_ms
+            if len(page.runs) > RUNS_HELD:
+                page.runs = [run for run in page.runs if _is_held(run, page)]
+            is_enough = counted > most or searched > CHANGES_SEARCHED or len(page.runs) > RUNS_HELD
+            if past is not None:
+                is_enough |= part.first_ms < past.time_ms - REPEAT_MS
+            elif searched > judged_at:
+                judged_at *= 2
+                is_enough |= sum(one.is_notable for one in self._actions(page, lowest)) >= LISTED
+            if lowest and (searched > CHANGES_MAX or len(page.runs) > RUNS_MAX):
+                page.give_up(lowest)
+            elif lowest and is_enough:
+                page.close(lowest)
+            if page.is_done:
+                break
+        if lowest:
+            page.end_at_gap()
+        return FoundActions(self._actions(page, lowest), since_ms if lowest else None)
+
+    def _actions(self, page: RunPage, lowest: int) -> list[Action]:
+        actions = actions_of(page, self.history.marks(lowest))
+        return [one for one in actions if any(run.released < run.count for run in one.runs)]
 
 
 def ephemeral_error(path: str, mend: str = "its client must write it again") -> OperatorError:
@@ -194,184 +234,20 @@ def ephemeral_error(path: str, mend: str = "its client must write it again") -> 
     )
 
 
-def _of_deletion(timeline: ServerTimeline, last: HistoryEntry) -> Proposal:
-    found = _before(timeline, last)
-    if (action := found.including(last)) is None:
-        raise ephemeral_error(last.path)
-    if len(action.runs) > 1:
-        what = "this deletion seems to continue an earlier one"
-        return _doubtful(what, last.path, action, Action(action.runs[:1]))
-    deleted = set(action.paths())
-    earlier = [
-        other
-        for other in found.actions
-        if (other.is_isolated or _is_notable(other)) and not deleted.issuperset(other.paths(DELETE))
-    ][:LARGEST]
-    if earlier and last.by_server:
-        what = "the server has removed this znode after a client had deleted its children"
-        return _doubtful(what, last.path, *earlier, action)
-    return Proposal(action, None, earlier)
+def _repeats(change: HistoryEntry, undone: Action) -> bool:
+    """Whether the author of an undone action has made a change since, as a new mistake."""
+    is_new = change.caller is not None and change.caller.first > undone.newest.zxid
+    is_same_author = author_of(change) == author_of(undone.newest)
+    return change.session == undone.newest.session or (is_new and is_same_author)
 
 
-def _of_change(timeline: ServerTimeline, last: HistoryEntry, present: Lookup) -> Proposal:
-    path = last.path
-    found = glance = _search(timeline, path, CHANGES_GLANCED_AT, past=last, far=True)
-    is_quiet = _is_reached(glance, last.time_ms - REPEAT_MS)
-    if not is_quiet:
-        found = _search(timeline, path, CHANGES_SEARCHED, past=last)
-    if (run := found.including(last)) is None and _is_reached(found, last.time_ms):
-        raise ephemeral_error(path)
-    action = named(timeline, path, [WriteRange(last.zxid, last.zxid)])
-    wider = [run] if run and not set(action.paths()).issuperset(run.paths()) else []
-    if wider and (last.op == SET_ACL or last.cause == MULTI):
-        return _doubtful("this change is part of a larger action", path, *wider, action)
-    later = [one for one in found.actions if one is not run and one.newest.zxid > last.zxid]
-    later.sort(key=lambda other: -other.size)
-    if deletions := [other for other in later if DELETE in other.counts and not _is_routine(other)]:
-        (node,) = present([path])
-        is_emptied = node is not None and not num_children(node.stat)
-        if is_emptied or any(other.is_isolated and other.size > 1 for other in deletions):
-            what = "a client has deleted znodes below this one since its last change"
-            return _doubtful(what, path, *deletions[:LARGEST], action)
-    others = [
-        other
-        for other in later
-        if _is_notable(other) or (other.is_isolated and DELETE in other.counts)
-    ]
-    earlier, is_application = _commands_before(timeline, last, glance if is_quiet else None)
-    missing = [other for other in earlier if other.size > 1 and _lacks_znodes(other, present)]
-    if missing and is_application:
-        what = "an application has changed this znode after a client deleted znodes below it"
-        return _doubtful(what, path, *missing[:LARGEST], action)
-    return Proposal(action, None, [*wider, *[*others, *earlier][:LARGEST]])
+def _order(action: Action) -> tuple[bool, bool, int]:
+    return action.is_routine, not action.is_notable, -action.newest.zxid
 
 
-def _commands_before(
-    timeline: ServerTimeline, last: HistoryEntry, found: FoundActions | None
-) -> tuple[list[Action], bool]:
-    """Return the isolated deletions and overwrites shortly before a change, the largest first, and
-    whether the session of that change had written there before, as an application does. `found` is
-    a search that has covered that time, if there is one."""
-    search = partial(_search, timeline, last.path, upto=last.zxid - 1, past=last, far=True)
-    found = found or search(CHANGES_GLANCED_AT)
-    own = (other for other in found.actions if other.newest.session == last.session)
-    is_application = any(other.first < last.zxid for other in own)
-    if is_application and not _is_reached(found, last.time_ms - REPEAT_MS):
-        found = search(CHANGES_SEARCHED)
-    commands = [
-        other
-        for other in found.actions
-        if other.is_isolated
-        and other.newest.zxid < last.zxid
-        and other.newest.session != last.session
-        and last.time_ms - other.newest.time_ms <= REPEAT_MS
-        and (DELETE in other.counts or (is_application and CREATE not in other.counts))
-    ]
-    return sorted(commands, key=lambda other: -other.size), is_application
-
-
-def _lacks_znodes(action: Action, present: Lookup) -> bool:
-    """Whether one of the last znodes that an action has deleted is missing."""
-    return DELETE in action.counts and None in present(islice(action.paths(DELETE), PATHS_PROBED))
-
-
-def _doubtful(what: str, path: str, *related: Action) -> Proposal:
-    return Proposal(None, OperatorError(what, path, code="action_required"), related)
-
-
-def _is_notable(action: Action) -> bool:
-    """Whether an action has removed or overwritten several znodes, and is no routine."""
-    return action.size > 1 and action.counts.keys() != {CREATE} and not _is_routine(action)
-
-
-def _is_routine(action: Action) -> bool:
-    return all(run.is_routine for run in action.runs) or not action.newest.session
-
-
-def _is_reached(found: FoundActions, time_ms: int) -> bool:
-    return found.since_ms is None or found.since_ms < time_ms
-
-
-def _own_changes(
-    timeline: ServerTimeline, path: str, present: Lookup
-) -> tuple[HistoryEntry | None, HistoryEntry | None, HistoryEntry | None]:
-    """The last change of a znode itself, its last creation and its last deletion. The changes since
-    the creation are skipped, because there may be millions."""
-
-    def changes(upto: int) -> Iterator[HistoryEntry]:
-        steps = scanning.backwards(timeline, path, timeline.spans()[-1].first, upto)
-        return chain.from_iterable(found for found, _ in steps)
-
-    last, creation = next(changes(MAX_ZXID), None), None
-    if last is None or last.op == DELETE:
-        return last, None, last
-    (node,) = present([path])
-    for change in changes(min(last.zxid, long_at(node.stat, CZXID)) if node else last.zxid):
-        if change.op == DELETE:
-            return last, creation, change
-        creation = change if change.op == CREATE else creation
-    return last, creation, None
-
-
-def _before(timeline: ServerTimeline, deletion: HistoryEntry) -> FoundActions:
-    """The action that ends with the deletion of a znode, and the actions shortly before it."""
-    return _search(timeline, deletion.path, CHANGES_SEARCHED, deletion.zxid, deletion)
-
-
-def _search(
-    timeline: ServerTimeline,
-    path: str,
-    most: int,
-    upto: int = MAX_ZXID,
-    past: HistoryEntry | None = None,
-    *,
-    far: bool = False,
-) -> FoundActions:
-    """Search backward from the zxid `upto` through `most` changes. With `past`, the search ends
-    earlier, where nothing can belong to the action of that change, or with `far` REPEAT_MS before
-    the change."""
-
-    def follows(run: Run) -> bool:
-        if run.is_deletion and past is not None and run.session == past.session:
-            return True
-        return (run.is_deletion or run.ops == {SET_ACL}) and not run.is_routine
-
-    page = RunPage(Position(upto, {}), math.inf, follows=follows)
-    reach_ms = REPEAT_MS if far or (past is not None and past.op == DELETE) else PAUSE_MS
-    began_ms = -math.inf if past is None else past.time_ms
-    searched, since_ms, lowest = 0, None, 0
-    for part in _parts(timeline, path, 0, upto):
-        page.add(changes := _changes(part, path), part.first_ms)
-        searched, lowest = searched + len(changes), part.after
-        if page.following() is None:
-            since_ms = part.first_ms
-        if past is not None and past.op == DELETE and (own := page.open.get(past.session)):
-            began_ms = own.oldest.time_ms if own.number == 0 else began_ms
-        if len(page.runs) > RUNS_HELD:
-            page.runs = [run for run in page.runs if _is_held(run, page)]
-        followed = sum(run.count for run in page.open.values() if follows(run))
-        is_spent = searched - followed > most or len(page.runs) > RUNS_HELD
-        if lowest and searched > CHANGES_MAX:
-            page.give_up(lowest)
-        elif lowest and (is_spent or part.first_ms < began_ms - reach_ms):
-            page.close(lowest)
-        if page.is_done:
-            break
-    if lowest:
-        page.end_at_gap()
-    page.runs = [run for run in page.runs if run.released < run.count]
-    actions = [action for action in actions_of(page) if action.counts]
-    return FoundActions(actions, since_ms if lowest or page.following() else None)
+def _is_followed(run: Run) -> bool:
+    return (run.is_first or run.ops <= {DELETE, SET_ACL}) and not is_routine([run])
 
 
 def _is_held(run: Run, page: RunPage) -> bool:
-    is_open = page.open.get(run.session) is run
-    return is_open or run.number < RUNS_OF_SESSION or run.count >= SMALL_RUN
-
-
-def _parts(timeline: ServerTimeline, path: str, after: int, upto: int) -> Iterable[Segment]:
-    return scanning.parts(timeline, after, upto, keys_of(path, recursive=True))
-
-
-def _changes(part: Segment, path: str) -> list[HistoryEntry]:
-    return list(ChangeFinder(path, recursive=True).changes(part))[::-1]
+    return page.open.get(run.session) is run or run.number <= BUSY_RUNS or run.count >= SMALL

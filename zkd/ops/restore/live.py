@@ -9,9 +9,12 @@ Only `put_back` repeats the passes until nothing differs.
 
 from __future__ import annotations
 
+import getpass
 import hashlib
+import os
 import posixpath
 import shlex
+import socket
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -45,9 +48,11 @@ from zkd.ops.restore.consequences import (
     exceeded_limits,
     gains,
 )
+from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.merging import is_same_content
 from zkd.ops.restore.past import PastTree, require_same_ensemble
 from zkd.ops.restore.remains import EXISTS, OTHER_TYPE, Remains
+from zkd.ops.restore.selection import EVERYONE, WriteRange
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.plugins.trees import CurrentTree, reading_tree
 from zkd.storage.database import leaving_no_trace
@@ -100,7 +105,8 @@ class Plan:
     `ephemerals` maps the live ephemerals that are in the way to their sessions. `omitted` are the
     znodes that are not restored, because the history omits their values. Only `first_plan` fills in
     `widened`, `exceeded`, `remains`, `damage`, which says why the limits could not be checked, and
-    `digest`, which covers the steps and the values and ACLs that they overwrite.
+    `digest`, which covers the steps, the ACLs that they overwrite and the values that they delete,
+    in the tree at the zxid `seen`.
     """
 
     file: Path
@@ -113,6 +119,7 @@ class Plan:
     exceeded: Sequence[ExceededLimit] = ()
     damage: str | None = None
     digest: bytes = b""
+    seen: int = 0
     remains: Remains = field(default_factory=Remains)
     names_counters: bool = True
     """Whether a znode of which only the sequence counter rises is among the steps."""
@@ -193,6 +200,9 @@ class LiveRestore:
                     rest = stack.enter_context(planned(present, past, request, leaves))
                 write(self.session, server, rest, past, progress)
             counts = counts + rest.counts
+            if request.is_undo:
+                ranges = (WriteRange(past.zxid + 1, self.began, EVERYONE),)
+                self.leave(Mark(request.below, ranges, self.session.id, user(), is_finished=True))
         try:
             span = server, request.below, self.began, self.session.zxid
             paths = {change.path for change in aftermath.writes_since(*span, self.session.id)}
@@ -202,6 +212,19 @@ class LiveRestore:
         except OperatorError as error:
             plan.remains.gap = unchecked(error)
         return Outcome(counts, plan.remains)
+
+    def leave(self, mark: Mark) -> None:
+        """Put a mark into the history. Raises OperatorError."""
+        rewriting.write(self.session, mark.parts(), self.request.server.jute_maxbuffer)
+
+
+def user() -> str:
+    """Who runs this command, as USER@HOST."""
+    try:
+        name = os.environ.get("SUDO_USER") or getpass.getuser()
+    except (KeyError, OSError):  # a container's user may have no name
+        name = str(os.getuid())
+    return f"{name}@{socket.gethostname()}"
 
 
 def write(
@@ -367,10 +390,11 @@ def with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server:
         if verb in (CHANGE, DELETE) or (verb == CREATE and plan.replaced):
             now, then = node_at(present, path), None if verb == DELETE else node_at(past, path)
             if now:
-                digest.update(now.stat[MZXID : MZXID + 8] + (now.acl or b""))
+                written = CZXID if verb == CHANGE else MZXID
+                digest.update(now.stat[written : written + 8] + (now.acl or b""))
             if now and then and (gained := gains(now.acl, then.acl)):
                 widened.append(WidenedAcl(path, gained))
-    plan = replace(plan, widened=widened, digest=digest.digest())
+    plan = replace(plan, widened=widened, digest=digest.digest(), seen=present.zxid)
     try:
         exceeded = exceeded_limits(changes, present, server.tenants)
     except RowDamaged as error:  # in znodes that the restore does not need

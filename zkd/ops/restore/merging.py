@@ -34,6 +34,10 @@ STEPS_MAX: Final = 8
 """If other clients interrupt the action on a znode more often, only its first step and its last
 steps are kept. The missing steps appear as a conflict."""
 
+DATA: Final = 1
+ACL: Final = 2
+"""The two parts of a znode, as bits."""
+
 State = NamedNode | None
 
 
@@ -157,15 +161,21 @@ class Merged(NamedTuple):
 
 
 def merge(
-    steps: Sequence[ActionStep], now: State, settings: TreeSettings, *, is_parent: bool
+    steps: Sequence[ActionStep],
+    now: State,
+    settings: TreeSettings,
+    *,
+    is_parent: bool,
+    restored: int = 0,
 ) -> Merged:
     """Take back the steps of a znode whose present state is `now`. An ephemeral znode counts as
-    missing, because only its client can write it. `is_parent`: the znode has or had children."""
+    missing, because only its client can write it. `is_parent`: the znode has or had children.
+    `restored`: the parts that an undo has written. Such a copy counts as its original."""
     newer = older = lasting(now, settings)
     for step in reversed(steps):
         before, after = lasting(step.before, settings), lasting(step.after, settings)
-        newer = _taken_back(before, after, newer, is_parent=is_parent, overrides=False)
-        older = _taken_back(before, after, older, is_parent=is_parent, overrides=True)
+        newer = _taken_back(before, after, newer, restored, is_parent=is_parent, overrides=False)
+        older = _taken_back(before, after, older, restored, is_parent=is_parent, overrides=True)
     return Merged(newer, older)
 
 
@@ -201,10 +211,14 @@ def ephemeral_victims(steps: Sequence[ActionStep], settings: TreeSettings) -> li
 
 
 def _taken_back(
-    before: State, after: State, now: State, *, is_parent: bool, overrides: bool
+    before: State, after: State, now: State, restored: int, *, is_parent: bool, overrides: bool
 ) -> State:
-    has_its_data = bool(now and after and is_same_write(now.stat, after.stat))
-    has_its_acl = bool(now and after and _is_same_acl_write(now, after))
+    has_its_data = has_its_acl = False
+    if now and after:
+        has_its_data = is_same_write(now.stat, after.stat)
+        has_its_data |= bool(restored & DATA) and _has_same_data(now, after)
+        has_its_acl = _is_same_acl_write(now, after)
+        has_its_acl |= bool(restored & ACL) and now.acl == after.acl
     if before is None:
         return None if after and (overrides or (has_its_data and has_its_acl)) else now
     if after is None:

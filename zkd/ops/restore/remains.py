@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, field
-from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from zkd.base.escape import printable
 from zkd.base.units import hexadecimal
@@ -19,7 +18,6 @@ EPHEMERAL: Final = "ephemeral"
 OTHER_TYPE: Final = "type"
 CONCURRENT: Final = "concurrent"
 _REASONS: Final = {
-    NEWER: "another client has written or deleted it since",
     EXISTS: "it has other data or another ACL than before",
     NOT_EMPTY: "it has a child that stays",
     EPHEMERAL: "it or an ancestor is ephemeral, so only its client can write it",
@@ -27,6 +25,7 @@ _REASONS: Final = {
     CONCURRENT: "a client has written it while this command ran",
 }
 """Why a znode does not get its earlier state."""
+_Key = TypeVar("_Key")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +43,14 @@ class Remains:
     """The differences that remain. `kept` has the reason for each znode that does not get its
     earlier state. `more_open` lists the znodes whose ACL grants more than it did then.
     `overwritten` lists the znodes in which a client's write during the undo was lost. `gap` says
-    what the history may lack."""
+    what the history may lack. `authors` says who has written each znode that is kept as NEWER."""
 
     kept: dict[str, str] = field(default_factory=dict)
     more_open: dict[str, WidenedAcl] = field(default_factory=dict)
     lost: list[LostEphemeral] = field(default_factory=list)
     overwritten: list[str] = field(default_factory=list)
     gap: str | None = None
+    authors: dict[str, str] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return any((self.kept, self.more_open, self.lost, self.overwritten, self.gap))
@@ -60,23 +60,30 @@ class Remains:
         if earlier != final and (gained := gains(earlier, final)):
             self.more_open[path] = WidenedAcl(path, gained)
 
-    def lines(self) -> Iterator[str]:
-        """Yield one line for each difference, and for each session that has lost ephemerals."""
+    def lines(self, *, whole: bool) -> Iterator[str]:
+        """Yield one line for each kind of difference, or with `whole` for each znode. Lost
+        ephemerals are always grouped by session, and newer states by author."""
         if self.gap is not None:
             yield self.gap
         by_session = sorted(self.lost, key=lambda lost: (lost.session, lost.path))
-        for session, group in groupby(by_session, lambda lost: lost.session):
-            own = list(group)
-            client = f"session {hexadecimal(session)} ({own[0].address or 'address unknown'})"
-            paths = some_of([lost.path for lost in own])
-            yield f"{printable(client)} has lost the ephemeral {paths}: restart that client"
-        for path, widened in self.more_open.items():
-            gained = ", ".join(map(str, widened.gains))
-            yield f"{printable(path)} is more open than before: {gained}"
-        for path, reason in self.kept.items():
-            yield f"kept {printable(path)}: {_REASONS[reason]}"
-        for path in self.overwritten:
-            yield f"overwrote {printable(path)}: {_REASONS[CONCURRENT]}"
+        owners = ((lost.path, (lost.session, lost.address)) for lost in by_session)
+        for (session, address), paths in _grouped(owners):
+            client = printable(f"session {hexadecimal(session)} ({address or 'address unknown'})")
+            yield f"{client} has lost the ephemeral {some_of(paths)}: restart that client"
+        gains = ((path, ", ".join(map(str, acl.gains))) for path, acl in self.more_open.items())
+        for gained, paths in _grouped(gains, apart=whole):
+            verb = "are" if paths[1:] else "is"
+            yield f"{some_of(paths)} {verb} more open than before: {gained}"
+        newer = (path for path, reason in self.kept.items() if reason == NEWER)
+        by_author = _grouped((path, self.authors[path]) for path in newer)
+        for author, paths in sorted(by_author, key=lambda group: len(group[1])):
+            them = "them" if paths[1:] else "it"
+            yield f"kept {some_of(paths)}: {printable(author)} has written or deleted {them} since"
+        others = ((path, reason) for path, reason in self.kept.items() if reason != NEWER)
+        for reason, paths in _grouped(others, apart=whole):
+            yield f"kept {some_of(paths)}: {_REASONS[reason]}"
+        for reason, paths in _grouped(((p, CONCURRENT) for p in self.overwritten), apart=whole):
+            yield f"overwrote {some_of(paths)}: {_REASONS[reason]}"
 
     def fields(self, limit: int | None = None) -> dict[str, Any]:
         """The same facts as JSON fields, with at most `limit` items in each list."""
@@ -89,3 +96,15 @@ class Remains:
             "overwritten": self.overwritten,
         }
         return {name: items[:limit] for name, items in lists.items()} | {"history_gap": self.gap}
+
+
+def _grouped(
+    pairs: Iterable[tuple[str, _Key]], *, apart: bool = False
+) -> list[tuple[_Key, list[str]]]:
+    """Return each key with its paths. With `apart`, each path is a group."""
+    if apart:
+        return [(key, [path]) for path, key in pairs]
+    groups: dict[_Key, list[str]] = {}
+    for path, key in pairs:
+        groups.setdefault(key, []).append(path)
+    return list(groups.items())

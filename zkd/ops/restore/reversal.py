@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
@@ -23,13 +22,17 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import TxnChange
 from zkd.base.jute.names import CREATES
+from zkd.config import Config
+from zkd.config.derived import tree_settings
 from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
+from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.merging import BELOW, CHILD_CREATED, ActionStep, Event, Merged, State, Trace
 from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
 from zkd.ops.restore.runs import CREATE, DELETE
+from zkd.ops.restore.sequel import Choices, Conflict, Sequel
 from zkd.plugins.trees import CurrentTree
 from zkd.storage import database
 from zkd.storage.treefile.named import NamedNode, node_at
@@ -43,6 +46,7 @@ CHECK_EVERY: Final = 1000
 """The number of transactions or znodes between two calls of `check`."""
 _EVENTS: Final = "CREATE TABLE event (parent, name, is_own, type, zxid, time, data, acl, number)"
 _GAP: Final = "the action may have begun before the part of the history that was searched"
+_LATER_GAP: Final = "the history has a gap after the action, which may hide an undo or a deletion"
 
 
 class PartOfMulti(OperatorError):
@@ -88,15 +92,16 @@ class ScratchTree:
 class Merge:
     """The undo of an action against one state of the server. `now` and `wanted` differ only at
     and below `top`. `newer` and `older` have the two states of each znode in `conflicts`.
-    `refills_parents`: a deleted znode returns with children. The trees are valid until the next
-    merge."""
+    `refills_parents`: a deleted znode returns with children. `undone` is the last undo, if the
+    whole action was undone before. The trees are valid until the next merge."""
 
     top: str
     now: ScratchTree
     wanted: ScratchTree
     newer: ScratchTree
     older: ScratchTree
-    conflicts: list[str] = field(default_factory=list)
+    undone: Mark | None
+    conflicts: dict[str, Conflict] = field(default_factory=dict)
     remains: Remains = field(default_factory=Remains)
     refills_parents: bool = False
 
@@ -107,7 +112,7 @@ def opened(
     action: Action,
     past: RowSource,
     after: int,
-    settings: TreeSettings,
+    server: Config,
     check: Callable[[], None] = lambda: None,
 ) -> Iterator[Reversal]:
     """Read an action. `past` is the tree at the zxid `after`, just before it. `check` may raise to
@@ -125,7 +130,9 @@ def opened(
             rows = ((*split(path), *event) for path, event in events)
             db.executemany("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
             db.execute("CREATE INDEX by_path ON event (parent DESC, name DESC)")
-            yield Reversal(db, action, past, settings, check)
+            yield Reversal(
+                db, action, past, tree_settings(server), check, Sequel(server, action, check)
+            )
         except apsw.Error as error:
             if not database.is_full(error):
                 raise
@@ -144,7 +151,7 @@ def _events(
     for number, writes in enumerate(transactions):
         if number % CHECK_EVERY == 0:
             check()
-        zxid, is_own = writes[0].zxid, action.includes(writes[0])
+        zxid, is_own = writes[0].zxid, writes[0].zxid in action.zxids
         outside = _changed_outside(writes, action.path) if is_own else {}
         if not all(_releases_ephemeral(timeline, change) for change in outside.values()):
             raise PartOfMulti(zxid, action.path, posixpath.commonpath([action.path, *outside]))
@@ -190,6 +197,7 @@ class Reversal:
     _past: RowSource
     _settings: TreeSettings
     _check: Callable[[], None]
+    _sequel: Sequel
 
     def traces(self) -> Iterator[tuple[str, Trace]]:
         """Yield the znodes of the action and their ancestors, each znode before its parent."""
@@ -203,23 +211,26 @@ class Reversal:
                 yield path, trace
 
     def merge(
-        self,
-        present: CurrentTree,
-        takes_older: Callable[[str], bool],
-        only: Container[str] | None = None,
+        self, present: CurrentTree, choices: Choices, only: Container[str] | None = None
     ) -> Merge:
-        """Decide every znode. `takes_older` decides a conflict. With `only`, all other znodes stay
-        as they are."""
-        tree = partial(ScratchTree, self._db)
-        result = Merge(self.action.path, tree("now"), tree("wanted"), tree("newer"), tree("older"))
-        result.remains.gap = None if self.action.is_complete else _GAP
-        merger = _Merger(result, present, self._settings, takes_older)
-        own_sessions = {run.newest.header.session for run in self.action.runs}
+        """Decide every znode. With `only`, all other znodes stay as they are. If the action was
+        undone before, only new choices have an effect. Raises OperatorError."""
+        self._sequel.read_until(present.zxid)
+        action = self._sequel.action
+        made = {mark.choices for mark in action.undos if mark.is_finished}
+        choices = Choices() if action.undone and choices.digest in made else choices
+        trees = (ScratchTree(self._db, name) for name in ("now", "wanted", "newer", "older"))
+        now, wanted, newer, older = trees
+        result = Merge(action.path, now, wanted, newer, older, action.undone)
+        if self._sequel.has_gap or not action.is_complete:
+            result.remains.gap = _LATER_GAP if action.is_complete else _GAP
+        merger = _Merger(result, present, self._settings, choices.deciding(), self._sequel)
+        own_sessions = {run.newest.header.session for run in action.runs}
         for path, trace in self.traces():
             if only is not None and path not in only:
                 trace.steps, trace.as_parent = [], None
             merger.add(path, trace, own_sessions)
-        result.conflicts.sort()
+        result.conflicts = dict(sorted(result.conflicts.items()))
         result.remains.kept = dict(sorted(result.remains.kept.items()))
         return result
 
@@ -232,8 +243,10 @@ class _Merger:
         result: Merge,
         present: CurrentTree,
         settings: TreeSettings,
-        takes_older: Callable[[str], bool],
+        takes_older: Callable[[Conflict], bool],
+        sequel: Sequel,
     ) -> None:
+        self._sequel = sequel
         self._result = result
         self._kept = result.remains.kept
         self._present = present
@@ -251,9 +264,13 @@ class _Merger:
         is_needed = path in self._needed
         steps = trace.steps_until(found, has_children=is_needed)
         is_lost = self._note_victims(path, steps, found, own_sessions)
+        later = self._sequel.of(path)
+        steps = [] if later.is_settled else steps
         is_parent = bool(trace.counter or (now and num_children(now.stat)))
-        merged = merging.merge(steps, found, self._settings, is_parent=is_parent)
-        wanted = self._chosen(path, merged, found)
+        merged = merging.merge(
+            steps, found, self._settings, is_parent=is_parent, restored=later.restored
+        )
+        wanted = self._chosen(path, merged, found, is_needed=is_needed)
         children = self._growth.pop(path, 0) + (num_children(now.stat) if now else 0)
         if wanted is None and children:
             wanted = now or self._parent_for_children(path, trace)
@@ -270,7 +287,9 @@ class _Merger:
         parent = parent_and_name(path)[0]
         self._needed.discard(path)
         was_deleted = not now or any(step.after is None for step in steps)
-        if is_lost or (wanted and (is_needed or was_deleted)):
+        is_finished = result.undone is not None and not later.is_reopened
+        is_new = not is_finished and (is_lost or (wanted and was_deleted))
+        if is_new or (wanted and (is_needed or not now)):
             self._needed.add(parent)
         if (now is None) != (wanted is None):
             self._growth[parent] += 1 if now is None else -1
@@ -279,22 +298,28 @@ class _Merger:
         result.now.put(path, now)
         result.wanted.put(path, wanted)
 
-    def _chosen(self, path: str, merged: Merged, found: State) -> State:
-        """The state of a znode by itself, regardless of its children."""
-        now = merging.lasting(found, self._settings)
+    def _chosen(self, path: str, merged: Merged, found: State, *, is_needed: bool) -> State:
+        """The state of a znode by itself. `is_needed`: a descendant is to exist."""
+        result, now = self._result, merging.lasting(found, self._settings)
         if now is None and merged.older and (found or not self._may_be_created(path)):
             self._kept[path] = EPHEMERAL
             return None
+        later, cause = self._sequel.of(path), path
+        if now is None and merged.newer and not is_needed:
+            deleted = path if later.is_deleted else self._sequel.removed_above(path)
+            merged, cause = (merged._replace(newer=None), deleted) if deleted else (merged, path)
+        is_frozen = result.undone is not None and not (later.is_reopened or is_needed)
+        newer = now if is_frozen or merging.is_same_content(now, merged.newer) else merged.newer
         if not merged.is_conflict:
-            is_as_it_is = merging.is_same_content(now, merged.newer)
-            return now if is_as_it_is else merged.newer
-        self._result.conflicts.append(path)
-        self._result.newer.put(path, merged.newer)
-        self._result.older.put(path, merged.older)
-        if self._takes_older(path):
+            return newer
+        conflict = self._sequel.conflict(path, cause)
+        result.conflicts[path] = conflict = conflict._replace(is_older=self._takes_older(conflict))
+        result.newer.put(path, newer)
+        result.older.put(path, merged.older)
+        if conflict.is_older:
             return merged.older
-        self._kept[path] = NEWER
-        return merged.newer
+        self._kept[path], result.remains.authors[path] = NEWER, conflict.author
+        return newer
 
     def _parent_for_children(self, path: str, trace: Trace) -> NamedNode:
         """The state with which a missing znode returns, because a child returns."""

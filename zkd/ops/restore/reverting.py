@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.derived import tree_settings
 from zkd.config.omission import Omission
 from zkd.ops.archive.history import Moment
 from zkd.ops.archive.omitted_files import stored_paths
@@ -17,17 +16,17 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local import rewriting
 from zkd.ops.local.processes import committed_of, folder_of_server
 from zkd.ops.restore import aftermath, live, reversal
-from zkd.ops.restore.actions import Action, WriteRange
+from zkd.ops.restore.actions import Action
 from zkd.ops.restore.live import CREATE, Outcome, Plan, Preview, Request
+from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import CONCURRENT
 from zkd.ops.restore.reversal import Merge, Reversal
+from zkd.ops.restore.selection import WriteRange
+from zkd.ops.restore.sequel import Choices
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.named import NamedNode, node_at
 from zkd.storage.txnlog.log import MAX_ZXID
-
-TakesOlder = Callable[[str], bool]
-"""Decides a conflict: true for the state before the action."""
 
 
 def present_znodes(server: Config, paths: Iterable[str]) -> list[NamedNode | None]:
@@ -43,12 +42,10 @@ def opened(
 ) -> Iterator[Undo]:
     """Read an action and the tree before it. Raises OperatorError."""
     server = request.server
-    source = RestoreSource(None, False, Moment(action.first - 1), timeline.name)
+    source = RestoreSource(None, False, Moment(action.oldest.zxid - 1), timeline.name)
     with (
         source.opened(server, action.path, progress, partial=True) as past,
-        reversal.opened(
-            timeline, action, past.reader, past.reader.zxid, tree_settings(server)
-        ) as read,
+        reversal.opened(timeline, action, past.reader, past.reader.zxid, server) as read,
     ):
         yield Undo(past, request, read)
 
@@ -63,22 +60,24 @@ class Undo:
     reversal: Reversal
 
     @contextmanager
-    def previewed(self, takes_older: TakesOlder) -> Iterator[tuple[Preview, Merge]]:
+    def previewed(self, choices: Choices) -> Iterator[tuple[Preview, Merge]]:
         """Plan the undo, also if the server could not take it now."""
         server = self.request.server
         committed = committed_of(server)
-        with self.planned(committed, takes_older) as (plan, merge, _):
-            yield Preview(self.past, self.request, plan, live.refusal(server, committed)), merge
+        with self.planned(committed, choices) as (plan, merge):
+            is_done = merge.undone is not None and not plan.size
+            refusal = None if is_done else live.refusal(server, committed)
+            yield Preview(self.past, self.request, plan, refusal), merge
 
     @contextmanager
-    def prepared(self, takes_older: TakesOlder) -> Iterator[LiveUndo]:
+    def prepared(self, choices: Choices) -> Iterator[LiveUndo]:
         """Open a session with the server, and plan the undo."""
         server = self.request.server
         with closing(rewriting.RestoreSession(folder_of_server(server))) as session:
             began = session.zxid
-            with self.planned(began, takes_older) as (plan, merge, seen):
+            with self.planned(began, choices) as (plan, merge):
                 head = self.past, self.request, session, began, plan, self._way_back(plan, began)
-                yield LiveUndo(*head, self, merge, takes_older, seen)
+                yield LiveUndo(*head, self, merge, choices)
 
     def _way_back(self, plan: Plan, began: int) -> str | None:
         """The command that undoes this undo, whose session wrote the transaction `began`. A
@@ -94,58 +93,69 @@ class Undo:
 
     @contextmanager
     def planned(
-        self, committed: int | None, takes_older: TakesOlder, only: Container[str] | None = None
-    ) -> Iterator[tuple[Plan, Merge, int]]:
-        """Yield the plan against the server's tree, its merge, and the zxid of that tree."""
+        self, committed: int | None, choices: Choices, only: Container[str] | None = None
+    ) -> Iterator[tuple[Plan, Merge]]:
+        """Yield the plan against the server's tree, and its merge."""
         server = self.request.server
         with ExitStack() as stack:
             with live.present_tree(server, committed) as present:
-                merge = self.reversal.merge(present, takes_older, only)
+                merge = self.reversal.merge(present, choices, only)
                 request = replace(self.request, below=merge.top, keeps_types=True)
                 plan = stack.enter_context(live.planned(merge.now, merge.wanted, request, None))
                 plan = replace(plan, names_counters=False)
                 plan = replace(plan, counts=Counter(verb for verb, _ in plan.steps()))
                 plan = live.with_consequences(plan, present, merge.wanted, server)
             aftermath.add_addresses(merge.remains, server)
-            yield replace(plan, remains=merge.remains), merge, present.zxid
+            yield replace(plan, remains=merge.remains), merge
 
 
 @dataclass(frozen=True, slots=True)
 class LiveUndo(live.LiveRestore):
-    """An undo that is planned and has written nothing yet. The plan has seen the zxid `seen`."""
+    """An undo that is planned and has written nothing yet."""
 
     undo: Undo
     merge: Merge
-    takes_older: TakesOlder
-    seen: int
+    choices: Choices
 
     def carry_out(self, progress: Progress) -> Outcome:
+        """Write the plan between two marks. Raises OperatorError."""
+        action, path = self.undo.reversal.action, self.request.below
+        mark = Mark(path, tuple(action.ranges), self.session.id, live.user(), self.choices.digest)
+        if self.plan.size:
+            self.leave(mark)
+        outcome = self._write(progress)
+        if self.plan.size or (action.undos and self.merge.undone is None):
+            self.leave(replace(mark, is_finished=True))
+        return outcome
+
+    def _write(self, progress: Progress) -> Outcome:
         """Write the plan. Where a client has come first, decide those znodes again, and write a
-        second plan. Raises OperatorError."""
+        second plan."""
         plan, remains, server = self.plan, self.plan.remains, self.request.server
         live.write(self.session, server, plan, self.merge.wanted, progress)
         try:
-            missed, remains.overwritten = self._races(plan, self.seen)
+            missed, remains.overwritten = self._races(plan)
         except OperatorError as error:
             remains.gap = live.unchecked(error)
             return Outcome(plan.counts, remains)
         if not missed:
             return Outcome(plan.counts, remains)
-        with self.undo.planned(self.session.zxid, self.takes_older, missed) as (rest, merge, seen):
+        with self.undo.planned(self.session.zxid, self.choices, missed) as (rest, merge):
             live.write(self.session, server, rest, merge.wanted, progress)
-            still_missed, overwritten = self._races(rest, seen)
+            still_missed, overwritten = self._races(rest)
         remains.kept |= merge.remains.kept | dict.fromkeys(still_missed, CONCURRENT)
+        remains.authors |= merge.remains.authors
         remains.more_open |= merge.remains.more_open
         remains.overwritten += overwritten
         unwritten = Counter([*missed.values(), *still_missed.values()])
         return Outcome(plan.counts + rest.counts - unwritten, remains)
 
-    def _races(self, plan: Plan, seen: int) -> tuple[dict[str, str], list[str]]:
+    def _races(self, plan: Plan) -> tuple[dict[str, str], list[str]]:
         """Return the steps of a written plan that the server has skipped, by path, and the znodes
         in which the plan has overwritten a client's write."""
         if not plan.counts:
             return {}, []
-        span = self.request.server, live.top_of(plan), seen, self.session.zxid
+        span = self.request.server, live.top_of(plan), plan.seen, self.session.zxid
         if next(aftermath.writes_since(*span, without=self.session.id), None) is None:
             return {}, []
         pending = {path: verb for verb, path in plan.steps()}

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import posixpath
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from zkd.base.jute.changes import CLOSED, EXPIRED, MULTI
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
+from zkd.ops.restore.selection import author_of
 from zkd.tree.paths import parent_and_name
 
 CREATE: Final = "create"
@@ -65,10 +66,9 @@ class Run:
     entries: dict[str, RunEntry] = field(default_factory=dict)
     is_complete: bool = True
     has_multi: bool = False
-    creations: int = 0
-    """The number of its deleted znodes whose creation was seen."""
-    consumed: int = 0
-    """The number of its deleted znodes that were created after the run had begun."""
+    zxids: list[int] = field(default_factory=list)
+    creations: list[int] = field(default_factory=list)
+    """The zxids at which its deleted znodes were created, as far as that was seen."""
     released: int = 0
     """The number of its deleted znodes that were the session's own ephemerals."""
 
@@ -93,11 +93,20 @@ class Run:
         return ops == self.ops and is_near and not is_again
 
     @property
-    def is_routine(self) -> bool:
-        """Whether the run looks like the steady work of an application: it mostly writes the same
-        znodes again, or deletes znodes as they arrive."""
-        znodes = sum(len(entry.zxids) for entry in self.entries.values())
-        return self.count > 2 * znodes or self.count < 2 * (self.consumed + self.released)
+    def is_first(self) -> bool:
+        """Whether the run begins with the first write of its connection, as a command's does."""
+        return self.oldest.caller is not None and self.oldest.caller.first == self.oldest.zxid
+
+
+def is_routine(runs: Sequence[Run]) -> bool:
+    """Whether runs look like the steady work of an application: they mostly write the same znodes
+    again, or delete znodes as they arrive."""
+    entries = [entry for run in runs for entry in run.entries.values()]
+    znodes = len(set().union(*(entry.zxids for entry in entries)))
+    first = min(run.oldest.zxid for run in runs)
+    consumed = sum(run.released + sum(zxid > first for zxid in run.creations) for run in runs)
+    deleted = sum(entry.count for entry in entries if entry.newest.op == DELETE)
+    return sum(entry.count for entry in entries) > 2 * znodes or deleted < 2 * consumed
 
 
 class RunPage:
@@ -105,7 +114,8 @@ class RunPage:
 
     After `close`, or with `limit` entries, the page only follows some of the runs that it has begun
     to their beginning, by default the deletions: undoing a part of a recursive delete would look
-    like success.
+    like success. A command that ends just before the same author's next one continues that one's
+    entry, so a page does not end within a loop either.
     """
 
     def __init__(
@@ -129,6 +139,8 @@ class RunPage:
         self._only_deletions = only_deletions
         self._follows = follows
         self._numbers: Counter[int] = Counter()
+        self._commands: dict[str, Run] = {}
+        """By author, the oldest run so far that begins a connection."""
         self._deleters: dict[str, Run] = {}
         """The run that has deleted each znode whose creation was not seen yet."""
         self._next: int | None = None
@@ -195,11 +207,18 @@ class RunPage:
             run = Run(ops, first, first, self._numbers[session])
             self._numbers[session] += 1
             self.activity[session] += 1
-            if self._next is not None or (self._only_deletions and DELETE not in ops):
+            is_loop = self._continues_loop(run)
+            if (self._next is not None and not is_loop) or (
+                self._only_deletions and DELETE not in ops
+            ):
                 return
             self.runs.append(run)
+            self._room += len(ops) * is_loop
         self.open[session] = run
-        run.oldest, run.consumed = first, run.creations
+        run.oldest = first
+        run.zxids.append(first.zxid)
+        if run.is_first:
+            self._commands[author_of(first)] = run
         run.has_multi |= first.cause == MULTI
         if self._next is not None:
             self._listed[session] = first.zxid
@@ -207,10 +226,17 @@ class RunPage:
             if change.op == DELETE or not self._only_deletions:
                 self._add_change(run, change)
 
+    def _continues_loop(self, run: Run) -> bool:
+        """Whether a new run may be the command before an open one of the same author."""
+        later = self._commands.get(author_of(run.newest))
+        if later is None or run.number or self.open.get(later.session) is not later:
+            return False
+        return later.continues(run.newest, run.ops) and later.oldest.path != run.newest.path
+
     def _note_creations(self, changes: list[HistoryEntry]) -> None:
         for change in changes:
             if change.op == CREATE and (run := self._deleters.pop(change.path, None)):
-                run.creations += 1
+                run.creations.append(change.zxid)
                 run.released += change.ephemeral and change.session == run.session
 
     def _add_change(self, run: Run, change: HistoryEntry) -> None:

@@ -14,7 +14,8 @@ from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.local.authors import with_authors
 from zkd.ops.local.histories import server_history
 from zkd.ops.local.processes import committed_of
-from zkd.ops.restore.live import Preview, present_tree
+from zkd.ops.restore import aftermath
+from zkd.ops.restore.live import LiveRestore, Plan, Preview, present_tree
 from zkd.storage.treefile.named import node_at
 
 AUTHORS_NAMED: Final = 10
@@ -71,6 +72,17 @@ def values_of(preview: Preview) -> tuple[bytes | None, bytes | None]:
     with present_tree(server, committed_of(server)) as present:
         now, then = node_at(present, path), node_at(preview.past.reader, path)
     return now.data if now else None, then.data if then else None
+
+
+def is_as_shown(job: LiveRestore, shown: Plan, authors: Authors) -> bool:
+    """Whether a job has the plan that was shown. The authors that were shown may have overwritten
+    its znodes again, as an application keeps doing. Raises OperatorError."""
+    if job.plan.digest != shown.digest:
+        return False
+    span = job.request.server, job.request.below, shown.seen, job.plan.seen
+    writes = aftermath.writes_since(*span) if job.plan.size else ()
+    unseen = {change.path for change in writes if change.session not in authors.counts}
+    return not (unseen and any(path in unseen for _, path in job.plan.steps()))
 
 
 def outdated(path: str) -> OperatorError:

@@ -12,8 +12,10 @@ from zkd.base.jute.records import CreateTxn
 from zkd.base.jute.txn import TxnHeader
 from zkd.ops.archive.callers import Caller
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
-from zkd.ops.restore.actions import REPEAT_MS, WriteRange, actions_of, read_name
+from zkd.ops.restore.actions import REPEAT_MS, actions_of
+from zkd.ops.restore.marks import Marks
 from zkd.ops.restore.runs import Position, RunEntry, RunPage
+from zkd.ops.restore.selection import WriteRange, read_name
 from zkd.storage.txnlog.log import MAX_ZXID
 
 OPS = {"+": Op.CREATE, "e": Op.CREATE, "-": Op.DELETE, "=": Op.SET_DATA, "a": Op.SET_ACL}
@@ -122,7 +124,7 @@ def test_a_child_that_only_moves_a_counter_is_left_out() -> None:
 def test_runs_that_belong_together_are_one_action(script: str, newest: str) -> None:
     page = RunPage(Position(MAX_ZXID, {}), math.inf)
     page.add(history(script), 0)
-    assert actions_of(page)[0].name == newest
+    assert actions_of(page, Marks())[0].name == newest
 
 
 def test_a_name_is_read_as_it_is_written() -> None:

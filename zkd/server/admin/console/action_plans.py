@@ -16,12 +16,15 @@ from zkd.base.omitted import is_omitted, size_of
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.acknowledged import current_tree
-from zkd.ops.restore import aftermath, finding, live, reversal
+from zkd.ops.restore import aftermath, live, naming, reversal
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.as_user import Reducer, User
 from zkd.ops.restore.merging import State
+from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.remains import Remains
 from zkd.ops.restore.reversal import Merge, PartOfMulti, Reversal
+from zkd.ops.restore.selection import EVERYONE
+from zkd.ops.restore.sequel import Choices
 from zkd.plugins.trees import CurrentTree
 from zkd.server.admin.console import (
     acl_edits,
@@ -55,7 +58,7 @@ class _JudgedUser(User):
 
 def make(call: Call, wish: Wish) -> Planned:
     """Plan the undo for the caller. Raises ApiError and Denied."""
-    takes_older = _decisions(call)
+    choices = _decisions(call)
     _, after = history_routes.allowed(call, wish.path)
     committed = history_routes.committed_including(call, wish.zxid + 1)
     history_routes.demand_later(call, wish.zxid, after)
@@ -68,7 +71,7 @@ def make(call: Call, wish: Wish) -> Planned:
         before = stack.enter_context(tree_at(*place, partial=True, flush_bytes=call.bytes_max // 2))
         try:
             reading = reversal.opened(
-                timeline, action, before, point.zxid, settings, limits.check_time
+                timeline, action, before, point.zxid, call.config, limits.check_time
             )
             read = stack.enter_context(reading)
         except PartOfMulti as error:
@@ -77,7 +80,7 @@ def make(call: Call, wish: Wish) -> Planned:
         upto = history_routes.committed(call)
         present = stack.enter_context(closing(current_tree(call.config, upto)))
         user = _judged(call, read, present, limits, shows_deleted=shows_deleted)
-        merge = read.merge(present, takes_older)
+        merge = read.merge(present, choices)
         reducer = Reducer(user, merge.now, merge.wanted, settings, merge.top, only_missing=False)
         request = live.Request(call.config, merge.top, False, False, False, keeps_types=True)
         plan = restore_plans.reduced(reducer, merge.now, merge.wanted, request, limits)
@@ -88,20 +91,22 @@ def make(call: Call, wish: Wish) -> Planned:
             return not any(place in user.closed for place in (path, *within))
 
         fields = _remains(call, merge.remains, is_visible)
-        fields |= _conflicts(merge, takes_older, is_visible) | {"summary": action.summary}
+        fields |= _conflicts(merge, is_visible) | {"summary": action.summary}
         return Planned(plan, point.time_ms(), shows_deleted, warnings, fields)
 
 
-def _decisions(call: Call) -> Callable[[str], bool]:
-    """Whether the request takes the older state in the conflict at a path."""
+def _decisions(call: Call) -> Choices:
+    """The conflicts in which the request takes the older state."""
     if call.text("conflicts") not in ("", "newer", "older"):
         raise ApiError("bad_request", "`conflicts` must be newer or older.")
-    older = set(call.text("older").split("\n"))
-    return lambda path: call.text("conflicts") == "older" or path in older
+    older = [text for text in call.text("older").split("\n") if text.startswith("/")]
+    return Choices(frozenset([*older, *[EVERYONE] * (call.text("conflicts") == "older")]))
 
 
 def _action(call: Call, timeline: ServerTimeline, limits: Limits) -> Action:
     wish, most = limits.wish, call.config.console_restore_znodes
+    if wish.action[0].by and not call.caller.sees_clients():
+        raise ApiError("no_history", NO_ACTION)
 
     def check(changes: int) -> None:
         limits.check_time()
@@ -109,7 +114,7 @@ def _action(call: Call, timeline: ServerTimeline, limits: Limits) -> Action:
             raise wish.beyond(f"the console's limit of {history_routes.DELETION_CHANGES:,} changes")
 
     try:
-        action = finding.named(timeline, wish.path, wish.action, check)
+        action = naming.named(HistoryReader(timeline, call.config), wish.path, wish.action, check)
     except OperatorError as error:
         if error.code not in ("moment_unavailable", "no_change_recorded", "log_gap"):
             raise
@@ -167,16 +172,14 @@ def _remains(call: Call, remains: Remains, is_visible: Callable[[str], bool]) ->
     return shown.fields(LISTED_MAX) | {"still_different": count, "exact": not remains}
 
 
-def _conflicts(
-    merge: Merge, takes_older: Callable[[str], bool], is_visible: Callable[[str], bool]
-) -> Json:
+def _conflicts(merge: Merge, is_visible: Callable[[str], bool]) -> Json:
     """The first conflicts with both states. They share the limit that one read has for its data."""
     paths = list(filter(is_visible, merge.conflicts))
     listed = paths[:LISTED_MAX]
     conflicts = [
         {
             "path": path,
-            "chosen": "older" if takes_older(path) else "newer",
+            "chosen": "older" if merge.conflicts[path].is_older else "newer",
             "newer": _state(node_at(merge.newer, path), DATA_BYTES // len(listed)),
             "older": _state(node_at(merge.older, path), DATA_BYTES // len(listed)),
         }

@@ -20,11 +20,13 @@ from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
 from zkd.config.omission import Omission
 from zkd.ops.archive import scanning
-from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
+from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.ops.restore.actions import Action, actions_of
-from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage
+from zkd.ops.restore.marks import Marks
+from zkd.ops.restore.reading import HistoryReader
+from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage, is_routine
 from zkd.server.admin.console import acl_edits, past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -342,11 +344,12 @@ def subtree_changes(call: Call) -> Json:
     _, after = allowed(call, path)
     page = RunPage(position, limit, only_deletions=bool(call.text("op")), follows=_is_followed)
     with past.opened(call.config, committed(call)) as timeline:
-        _fill(timeline, page, path, after, position.upto)
+        marks = _fill(HistoryReader(timeline, call.config), page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
     shows_deleted = sees_deleted(call, path)
-    actions = {run: action for action in actions_of(page) for run in action.runs}
+    actions = {run: action for action in actions_of(page, marks) for run in action.runs}
     entries = [(run, entry) for run in page.runs for entry in run.entries.values()]
+    entries = [(run, entry) for run, entry in entries if run in actions]
     names, has_gaps = _names(call, path, [pair[1] for pair in entries], shows_deleted=shows_deleted)
     shown = [(*pair, own) for pair, own in zip(entries, names, strict=True) if own]
     senders = authors(call, [entry.newest for _, entry, _ in shown])
@@ -366,20 +369,21 @@ def subtree_changes(call: Call) -> Json:
 def _is_followed(run: Run) -> bool:
     """Whether a page reads on to the beginning of a run. The steady work of an application, which
     includes creations, may have no beginning within reach."""
-    return run.is_deletion or not (run.is_routine or CREATE in run.ops)
+    return run.is_deletion or not (is_routine([run]) or CREATE in run.ops)
 
 
-def _fill(timeline: ServerTimeline, page: RunPage, path: str, after: int, upto: int) -> None:
-    began = time.monotonic()
-    for part in scanning.parts(timeline, after, upto, keys_of(path, recursive=True)):
-        page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
-        passed, has_more = time.monotonic() - began, part.after > after
+def _fill(history: HistoryReader, page: RunPage, path: str, after: int, upto: int) -> Marks:
+    began, lowest = time.monotonic(), upto
+    for changes, part in history.backwards(path, after, upto):
+        page.add(changes, part.first_ms)
+        passed, has_more, lowest = time.monotonic() - began, part.after > after, part.after
         if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
             page.give_up(part.after)
         elif has_more and (passed > PAGE_WITHIN_S or page.count > PAGE_CHANGES):
             page.close(part.after)
         if page.is_done:
-            return
+            break
+    return history.marks(lowest)
 
 
 def _names(

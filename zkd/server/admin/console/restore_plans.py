@@ -22,7 +22,6 @@ from zkd.base.units import size
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.restore import consequences, live
-from zkd.ops.restore.actions import WriteRange, read_name
 from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
 from zkd.ops.restore.consequences import (
     HARD_QUOTA,
@@ -32,6 +31,7 @@ from zkd.ops.restore.consequences import (
     WidenedAcl,
     ZnodeChange,
 )
+from zkd.ops.restore.selection import WriteRange, read_name
 from zkd.plugins.trees import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.call import Call

@@ -1,0 +1,312 @@
+"""`zkd undo` for a mistake of many sessions, and the same command again."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import signal
+from collections.abc import Iterator
+from itertools import islice
+
+import pytest
+from kazoo.exceptions import InvalidACLError
+from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_acl
+
+import zkd.testing
+from tests.harness.ensemble import Ensemble
+from tests.harness.errors import assert_facts, assert_fails
+from tests.harness.waiting import until
+from tests.integration.backups.undoing import answering_on_terminal, report_of
+from zkd.ops.archive.history import Moment
+from zkd.ops.restore import live, naming
+from zkd.testing import Server
+
+
+@pytest.fixture(scope="module", name="server")
+def _server() -> Iterator[Server]:
+    with zkd.testing.server(frontends=1) as server:
+        yield server
+
+
+@pytest.fixture(scope="module", name="app")
+def _app(server):
+    return login(server, "app")
+
+
+@pytest.fixture(name="undo")
+def _undo(server, run_zkd):
+    return lambda path, *more: run_zkd("undo", path, server.data_dir, *more)
+
+
+def login(server, user):
+    return server.client(auth_data=[("digest", f"{user}:x")] if user else None)
+
+
+def command(server, user, write):
+    """One command of a script, in a session of its own. Returns its last zxid."""
+    client = login(server, user)
+    write(client)
+    zxid = client.last_zxid
+    client.stop()
+    return zxid
+
+
+def configs(app, top, count):
+    return [app.create(f"{top}/t{n}/db", b"good", makepath=True) for n in range(count)]
+
+
+def loop(server, app, top, paths, user="deploy"):
+    """A script overwrites znodes while the application writes its status."""
+    status, zxids = app.create(f"{top}/status"), []
+    for path in paths:
+        zxids.append(command(server, user, lambda client, path=path: client.set(path, b"bad")))
+        app.set(status, path.encode())
+    return zxids
+
+
+def values(app, paths):
+    return {app.get(path)[0] for path in paths}
+
+
+def advice(text):
+    return shlex.split(re.findall(r"warning: .*`zkd (.*)`", text)[0])
+
+
+def writes_nothing(app, run):
+    """Run a command, and return its result if no transaction was written meanwhile."""
+    before = app.set("/", b"").mzxid
+    result = run()
+    assert app.set("/", b"").mzxid == before + 1, result
+    return result
+
+
+def test_the_writes_of_a_login_are_undone_once(server, app, undo):
+    paths = configs(app, "/by", 6)
+    command(server, "deploy", lambda client: client.set(paths[0], b"better"))
+    since = "--since", app.set("/by", b"").mzxid
+    loop(server, app, "/by", paths)
+    command(server, "other", lambda client: client.set("/by/t0", b"stays"))
+    arguments = "/by", "--by", "digest:deploy", *since, "--yes"
+    status, text = undo(*arguments)
+    assert (status, "warning" in text) == (0, False), text
+    assert_facts(text, "6 changes by digest:deploy from 127.0.0.1 (6 sessions)", "6 changed")
+    assert (app.get(paths[0])[0], values(app, paths[1:])) == (b"better", {b"good"})
+    assert (app.get("/by/t0")[0], app.get("/by/status")[0]) == (b"stays", paths[-1].encode())
+
+    app.set(paths[1], b"the application's")
+    for more in ((), ("--conflicts", "older")):
+        status, text = writes_nothing(app, lambda more=more: undo(*arguments, *more))
+        assert (status, text.startswith(f"already undone by {live.user()} at ")) == (0, True), text
+    assert app.get_children("/zookeeper") == ["config", "quota"]
+
+
+def test_an_author_is_a_login_an_address_or_a_session(server, app, undo):
+    paths = configs(app, "/who", 2)
+    since, script = app.last_zxid + 1, login(server, "one")
+    script.add_auth("digest", "two:x")
+    first, _ = (script.set(path, b"bad").mzxid for path in paths)
+    session = f"{script.client_id[0]:#018X}"
+    for author in ("digest:one", "digest:two", "digest:one,digest:two", "127.0.0.1", session):
+        plan = undo("/who", "--by", author, "--since", since, "--plan", "--json")
+        assert report_of(plan)["changed"] == 2, author
+    plan = undo("/who", "--by", "digest:one", "--since", "1h", "--until", first, "--plan", "--json")
+    assert [one["znodes"] for one in report_of(plan)["left_out"]] == [{"setData": 2}]
+    unknown = undo("/who", "--by", "digest:on", "--since", "1h", "--yes")
+    assert_fails(unknown, "no_change_recorded", "by digest:one,digest:two from 127.0.0.1")
+    assert_fails(undo("/who", "--by", "digest:one"), "usage", "--since")
+    assert_fails(undo("/who", "--since", "1h"), "usage", "--by", "--at")
+
+
+@pytest.mark.parametrize("user", ["deploy", ""])
+def test_a_loop_is_one_action_above_the_routine_writes(server, undo, run_zkd, user):
+    app, top = login(server, user), f"/loop-{user}"
+    paths = configs(app, top, 12)
+    zxids = loop(server, app, top, paths, user)
+    listed = report_of(undo(top, "--json"))["actions"]
+    assert (listed[0]["action"], listed[0]["znodes"]) == (
+        f"{zxids[0]:#x}..{zxids[-1]:#x}+",
+        {"setData": 12},
+    )
+    assert [one["routine"] for one in listed] == [False] * (len(listed) - 1) + [True]
+
+    status, text = undo(top, "--action", f"{zxids[0]:#x}..{zxids[-1]:#x}", "--yes")
+    assert (status, values(app, paths[:1])) == (0, {b"good"}), text
+    assert_facts(text, "a part of a larger action, which set the data of 12 znodes")
+    assert "(partly undone by " in undo(top)[1]
+    assert run_zkd(*advice(text), "--yes")[0] == 0
+    assert (values(app, paths), app.get(f"{top}/status")[0]) == ({b"good"}, paths[-1].encode())
+    assert "(undone by " in undo(top)[1]
+
+
+def test_a_lower_path_names_the_rest_of_the_deletion(server, app, undo, run_zkd):
+    paths = configs(app, "/part", 4)
+    for path in [*paths, *(path.removesuffix("/db") for path in paths), "/part"]:
+        command(server, "ops", lambda client, path=path: client.delete(path))
+    text = undo("/part/t1/db", "--yes")[1]
+    assert_facts(text, "a part of a larger action, which deleted 9 znodes in /part")
+    assert run_zkd(*advice(text), "--yes")[0] == 0
+    assert values(app, paths) == {b"good"}
+    assert "already undone" in undo("/part", "--yes")[1]
+
+
+def test_a_repeat_leaves_what_the_application_has_done_since(server, app, undo):
+    paths = configs(app, "/again", 3)
+    command(server, "ops", lambda client: client.delete("/again", recursive=True))
+    action = "--action", report_of(undo("/again", "--yes", "--json"))["action"]
+    app.delete("/again/t1", recursive=True)
+    app.set(paths[0], b"newer")
+    report = report_of(writes_nothing(app, lambda: undo("/again", "--yes", "--json")))
+    assert (report["already_undone"]["by"], report["conflicts"]) == (live.user(), [])
+    for write in (lambda: app.set("/again", b"new"), lambda: app.delete("/again", recursive=True)):
+        write()
+        refusal = writes_nothing(app, lambda: undo("/again", "--yes"))
+        assert_fails(refusal, "action_required", "already undone")
+        assert "already undone" in writes_nothing(app, lambda: undo("/again", *action, "-y"))[1]
+
+
+def test_a_znode_that_was_created_and_deleted_since_returns_only_by_choice(server, app, undo):
+    (path,) = configs(app, "/consumed", 1)
+    action = "--action", hex(command(server, "ops", lambda client: client.delete(path))), "--yes"
+    app.delete(app.create(path, b"consumed"))
+    assert_facts(undo(path, *action)[1], f"conflict at {path}: digest:app", "has deleted it")
+    assert not app.exists(path)
+    assert undo(path, *action, "--take-older", "digest:app")[0] == 0
+    assert values(app, [path]) == {b"good"}
+
+
+def interrupt(monkeypatch, undo, arguments, parts):
+    write = live.rewriting.write
+
+    def some(session, all_parts, limit):
+        if isinstance(all_parts, list):  # a mark
+            return write(session, all_parts, limit)
+        write(session, islice(all_parts, parts), limit)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(live.rewriting, "write", some)
+        assert "repeat the command" in undo(*arguments)[1]
+
+
+def test_the_same_command_finishes_an_interrupted_undo(server, app, undo, monkeypatch):
+    paths = configs(app, "/cut", 4)
+    command(server, "ops", lambda client: client.delete("/cut", recursive=True))
+    interrupt(monkeypatch, undo, ("/cut", "--yes"), 4)
+    assert sorted(app.get_children("/cut")) == ["t0", "t1"]
+    app.set("/cut", b"newer")
+    app.delete("/cut/t0")
+    report = report_of(undo("/cut", "--yes", "--json"))
+    assert (values(app, paths[1:]), app.get("/cut")[0]) == ({b"good"}, b"newer")
+    assert not app.exists("/cut/t0")
+    assert report["kept"] == [{"path": paths[0], "reason": "newer"}]
+    assert "already undone" in writes_nothing(app, lambda: undo("/cut", "--yes"))[1]
+
+
+def test_an_age_that_has_passed_the_mistake_still_finishes_it(server, app, undo, monkeypatch):
+    paths = configs(app, "/aged", 4)
+    loop(server, app, "/aged", paths, "aged")
+    arguments = "/aged", "--by", "digest:aged", "--since", "10m", "--yes"
+    interrupt(monkeypatch, undo, arguments, 1)
+    by_author, now = naming.by_author, Moment(time_ms=app.set("/aged", b"").mtime)
+    monkeypatch.setattr(naming, "by_author", lambda *given: by_author(*given[:3], now, Moment()))
+    assert (undo(*arguments)[0], values(app, paths)) == (0, {b"good"})
+    assert "already undone" in undo(*arguments)[1]
+
+
+def test_a_lost_terminal_does_not_end_the_writes(server, app, undo, monkeypatch):
+    paths = configs(app, "/hangup", 1)
+    command(server, "ops", lambda client: client.delete("/hangup", recursive=True))
+    write, handlers = live.write, []
+    monkeypatch.setattr(
+        live, "write", lambda *given: (handlers.append(signal.getsignal(1)), write(*given))
+    )
+    assert (undo("/hangup", "--yes")[0], values(app, paths)) == (0, {b"good"})
+    assert handlers == [signal.SIG_IGN]
+
+
+@pytest.mark.parametrize("way_back", ["undo", "undo --at", "restore"])
+def test_a_mistake_that_was_put_back_can_be_undone_again(server, app, undo, run_zkd, way_back):
+    (path,) = configs(app, "/back-" + way_back.replace(" ", ""), 1)
+    zxid = command(server, "ops", lambda client: client.set(path, b"bad"))
+    printed = shlex.split(report_of(undo(path, "--yes", "--json"))["undo"])[1:]
+    commands = {
+        "undo": printed,
+        "undo --at": ("undo", path, server.data_dir, "--at", zxid, "--yes"),
+        "restore": ("restore", "--data", server.data_dir, "--path", path, "--at", zxid),
+    }
+    assert (run_zkd(*commands[way_back])[0], values(app, [path])) == (0, {b"bad"})
+    assert (undo(path, "--yes")[0], values(app, [path])) == (0, {b"good"})
+
+
+def test_an_undo_is_no_conflict_for_an_earlier_action(server, app, undo):
+    (path,) = configs(app, "/stacked", 1)
+    zxid = command(server, "ops", lambda client: client.set_acls(path, READ_ACL_UNSAFE))
+    command(server, "ops", lambda client: client.delete("/stacked", recursive=True))
+    assert undo("/stacked", "--yes")[0] == 0
+    assert report_of(undo(path, "--action", hex(zxid), "--yes", "--json"))["conflicts"] == []
+    assert app.get_acls(path)[0] == OPEN_ACL_UNSAFE
+
+
+def test_a_client_cannot_forge_a_mark(app):
+    with pytest.raises(InvalidACLError):
+        app.create("/zookeeper/undo-1", b"{}", [make_acl("zkd undo", "")])
+
+
+def test_conflicts_name_their_authors_and_fit_on_a_screen(server, app, undo, run_zkd):
+    paths = configs(app, "/tired", 30)
+    states = [app.create(f"/tired/status/{n}", makepath=True) for n in range(30)]
+    for _ in range(9):
+        login(server, "holder").create("/tired/lock-", ephemeral=True, sequence=True)
+    command(server, "ops", lambda client: client.delete("/tired", recursive=True))
+    for path in states:
+        app.create(path, b"up", makepath=True)
+    for path in paths[:2]:
+        command(
+            server, "bob", lambda client, path=path: client.create(path, b"typo", makepath=True)
+        )
+    arguments = "/tired", "--by", "digest:ops", "--since", "10m"
+    outputs = [undo("/tired")[1], undo(*arguments)[1], text := undo(*arguments, "--yes")[1]]
+    assert max(len(output.splitlines()) for output in outputs) <= 40, outputs
+    assert re.findall(r"conflict at (\S+): digest:bob from", text) == paths[:2]
+    assert text.count("conflict at") == 2
+    assert_facts(text, "30 conflicts with routine writes by digest:app")
+    (advised,) = re.findall(r"instead: zkd (.*)", text)
+    assert run_zkd(*shlex.split(advised), "--yes")[0] == 0
+    assert (values(app, paths), values(app, states)) == ({b"good"}, {b"up"})
+    app.set(paths[0], b"newer")
+    writes_nothing(app, lambda: run_zkd(*shlex.split(advised), "--yes"))
+
+
+@pytest.mark.parametrize("kind", ["action", "time"])
+def test_a_plan_holds_while_the_application_keeps_writing(server, app, monkeypatch, kind):
+    (path,) = configs(app, f"/busy-{kind}", 1)
+    zxid = command(server, "ops", lambda client: client.set(path, b"bad"))
+    app.set(path, b"newer")
+    options = ("--action", hex(zxid), "--conflicts", "older")
+    arguments = path, *(options if kind == "action" else ("--before", zxid))
+
+    def confirm_after(write):
+        return answering_on_terminal(monkeypatch, server, "y", *arguments, meanwhile=write)
+
+    unseen = confirm_after(lambda: command(server, "bob", lambda client: client.set(path, b"his")))
+    assert_fails(unseen, "concurrent_writes")
+    app.set(path, b"newer")
+    assert confirm_after(lambda: app.set(path, b"newest"))[0] == 0
+    assert values(app, [path]) == {b"good"}
+
+
+def test_every_member_knows_the_authors_and_the_undo(run_zkd):
+    with Ensemble(3) as ensemble:
+        one, two, three = ensemble.servers.values()
+        app = login(one, "app")
+        for member in (two, three):  # a member's history may begin after it has joined
+            until(lambda member=member: run_zkd("show", "/", member.data_dir)[0] == 0)
+        paths = configs(app, "/members", 4)
+        loop(one, app, "/members", paths)
+        arguments = "--by", "digest:deploy", "--since", "10m", "--yes"
+        login(two, "").sync("/")
+        status, text = run_zkd("undo", "/members", two.data_dir, *arguments)
+        app.sync("/")
+        assert (status, values(app, paths)) == (0, {b"good"}), text
+        login(three, "").sync("/")
+        assert "already undone" in run_zkd("undo", "/members", three.data_dir, *arguments)[1]

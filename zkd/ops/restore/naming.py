@@ -1,0 +1,180 @@
+"""Reads the action that a user has named, and finds what that name leaves out. All functions raise
+OperatorError."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from zkd.base.errors import OperatorError
+from zkd.ops.archive.changes import PAUSE_MS
+from zkd.ops.archive.history import Moment
+from zkd.ops.restore.actions import REPEAT_MS, Action, actions_of
+from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.reading import HistoryReader
+from zkd.ops.restore.runs import CREATE, Position, RunPage
+from zkd.ops.restore.selection import EVERYONE, WriteRange, author_of
+from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.tree.paths import ROOT
+
+REMEMBERED_MS: Final = 86_400_000
+"""For this long, a command without an action's name means what its last run has meant."""
+CHANGES_AROUND: Final = 500_000
+"""The limit of the search for the rest of an action."""
+
+Check = Callable[[int], None]
+"""Gets the number of changes so far, and may raise to end a search."""
+
+
+def named(
+    history: HistoryReader, path: str, ranges: Sequence[WriteRange], check: Check = lambda _: None
+) -> Action:
+    """Return the writes of these ranges at and below a path."""
+    resolved = [own for writes in ranges for own in _resolved(history, path, writes)]
+    name = ",".join(str(writes._replace(by="")) for writes in ranges)
+    name = f"{ranges[0].by}@{name}" if ranges[0].by else name
+    if (action := _selected(history, path, resolved, name, check)) is None:
+        what = "this action has changed no znode at or below this path"
+        raise OperatorError(what, path, "check the path and the action", code="no_change_recorded")
+    return action
+
+
+def by_author(
+    history: HistoryReader, path: str, author: str, since: Moment, until: Moment
+) -> Action | None:
+    """Return the writes of an author in a period; None if there are none. An age selects a later
+    period at each run, so the writes of an unfinished undo of that author are added."""
+    earliest = -math.inf if since.time_ms is None else since.time_ms
+    latest = math.inf if until.time_ms is None else until.time_ms
+    writes = WriteRange(since.zxid or 1, MAX_ZXID if until.zxid is None else until.zxid, author)
+    action = _selected(history, path, [writes], "", lambda _: None, (earliest, latest))
+    mark = last_undo(history, path)
+    if mark is not None and [own.by for own in mark.ranges] == [author]:
+        if action is None and mark.is_finished:
+            return of_mark(history, mark)
+        if not mark.is_finished:
+            last = max(mark.ranges[0].last, action.newest.zxid if action else 0)
+            first = min(mark.ranges[0].first, action.oldest.zxid if action else MAX_ZXID)
+            return named(history, path, [WriteRange(first, last, author)])
+    if action is None:
+        return None
+    writes = WriteRange(action.oldest.zxid, action.newest.zxid, author)
+    return replace(action, ranges=[writes], name=str(writes))
+
+
+def last_undo(history: HistoryReader, path: str) -> Mark | None:
+    """The last recent undo of an action for which this path was given."""
+    since_ms = history.timeline.opened_ms - REMEMBERED_MS
+    marks = history.marks(history.zxid_before(since_ms)).valid
+    own = (mark for mark in marks if mark.path == path and mark.ranges[0].by != EVERYONE)
+    return next((mark for mark in own if mark.time_ms >= since_ms), None)
+
+
+def of_mark(history: HistoryReader, mark: Mark) -> Action:
+    """Return the action that an undo has named."""
+    is_implied = [own.only_new or own.by.startswith("0x") for own in mark.ranges]
+    ranges = [own._replace(by="") if all(is_implied) else own for own in mark.ranges]
+    return named(history, mark.path, ranges)
+
+
+def left_out(history: HistoryReader, part: Action, upto: int = 0) -> list[Action]:
+    """Return the actions of the same author, anywhere in the tree, that have writes beside `part`
+    and overlap it in time. `upto` extends that time to a zxid. The largest action comes first."""
+    first, last = part.oldest, part.newest
+    sessions = {run.newest.header.session for run in part.runs}
+    authors = {author_of(run.newest) for run in part.runs}
+    timeline, upto = history.timeline, max(last.zxid, min(upto, history.timeline.committed))
+    ends = (segment.last_ms for segment in timeline.segments(upto - 1, upto))
+    last_ms, reach_ms = next(ends, last.time_ms), 2 * PAUSE_MS
+    while True:
+        page = RunPage(Position(MAX_ZXID, {}), math.inf)
+        period = first.time_ms - reach_ms, last_ms + reach_ms
+        for changes, segment in history.of_commands(sessions, authors, *period):
+            page.add(changes, segment.first_ms)
+            if page.count > CHANGES_AROUND:
+                page.give_up(segment.after)
+                break
+        found = [
+            one
+            for one in actions_of(page, history.marks(history.zxid_before(period[0])))
+            if one.oldest.zxid <= upto and one.newest.zxid >= first.zxid
+        ]
+        is_cut = any(
+            min(one.oldest.time_ms - period[0], period[1] - one.newest.time_ms) <= PAUSE_MS
+            for one in found
+            if not one.is_routine
+        )
+        if not is_cut or reach_ms >= REPEAT_MS:
+            larger = (one for one in found if _changes(one) - _changes(part))
+            return sorted(larger, key=lambda one: -one.size)
+        reach_ms *= 4
+
+
+def _changes(action: Action) -> set[tuple[str, int]]:
+    entries = (entry for run in action.runs for entry in run.entries.values())
+    return {change for entry in entries for change in entry.zxids.items()}
+
+
+def _resolved(history: HistoryReader, path: str, writes: WriteRange) -> Iterator[WriteRange]:
+    """Yield ranges that say whose writes they have."""
+    if writes.by:
+        yield writes
+        return
+    first = next(history.timeline.segments(writes.first - 1, writes.first), None)
+    if first is None:
+        what = f"the history of this server has no transaction {writes.first:#x}"
+        mend = "check the action's name, or try another member"
+        raise OperatorError(what, path, mend, code="moment_unavailable")
+    steps = history.backwards(ROOT, writes.first - 1, writes.first) if writes.only_new else ()
+    change = next((change for changes, _ in steps for change in changes), None)
+    loop = change and writes._replace(by=author_of(change))
+    if loop:
+        yield loop
+    if not (change and loop and loop.includes(change)):
+        (session,) = first.sessions()
+        yield WriteRange(writes.first, writes.last, hex(session % (1 << 64)))
+
+
+def _selected(
+    history: HistoryReader,
+    path: str,
+    ranges: Sequence[WriteRange],
+    name: str,
+    check: Check,
+    period: tuple[float, float] = (-math.inf, math.inf),
+) -> Action | None:
+    """The writes of an undo are selected only by their session, because their author may be the
+    author of the mistake."""
+    after, upto = min(own.first for own in ranges) - 1, max(own.last for own in ranges)
+    page, given = RunPage(Position(upto, {}), math.inf), {own.by for own in ranges}
+    is_whole, marks = True, history.marks(MAX_ZXID)
+    for changes, part in history.backwards(path, after, upto, period[0]):
+        check(page.count)
+        changes = [one for one in changes if any(own.includes(one) for own in ranges)]
+        marks = history.marks(part.after) if changes else marks
+        changes = [
+            one
+            for one in changes
+            if one.time_ms <= period[1]
+            and (one.session not in marks.of_session or hex(one.session) in given)
+        ]
+        page.add(changes, part.first_ms)
+        is_whole = part.after <= after or part.first_ms < period[0] or _is_beginning(part.after)
+    if not page.count:
+        return None
+    oldest, span = page.runs[-1], history.timeline.spans()[-1]
+    if oldest.is_deletion and span.first and oldest.oldest.time_ms - span.first_ms <= PAUSE_MS:
+        earlier = history.of_znode(oldest.newest.path, oldest.newest.zxid)
+        is_whole &= any(change.op == CREATE for change in earlier)
+    oldest.is_complete = is_whole
+    last = page.runs[0].newest.zxid
+    ranges = [own._replace(last=min(own.last, last)) for own in ranges if own.first <= last]
+    action = Action(page.runs, ranges, name, marks)
+    return action if action.counts else None
+
+
+def _is_beginning(zxid: int) -> bool:
+    """Whether a history that begins above this zxid has all transactions of its ensemble."""
+    return zxid in (0, 1 << 32)
