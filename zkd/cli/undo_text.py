@@ -75,7 +75,7 @@ def print_values(now: bytes | None, wanted: bytes | None, *, whole: bool) -> Non
 def print_actions(path: str, found: FoundActions) -> None:
     """Print the numbered list from which the user picks an action."""
     terminal.say(f"recent actions at and below {path}:")
-    groups = groupby(found.actions, lambda action: (author_of(action.newest), action.is_routine))
+    groups = groupby(found.actions, lambda action: action.group)
     numbers = count(1)
     for (_, is_routine), group in groups:
         actions = list(group)

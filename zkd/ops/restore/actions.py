@@ -64,6 +64,11 @@ class Action:
         return all(run.is_complete for run in self.runs)
 
     @property
+    def group(self) -> tuple[str, bool]:
+        """The heading under which a list has this action: its author, and whether it is routine."""
+        return author_of(self.newest), self.is_routine
+
+    @property
     def is_undo(self) -> bool:
         return self.marks.is_restored(self.newest)
 

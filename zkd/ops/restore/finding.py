@@ -4,11 +4,10 @@ OperatorError."""
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from zkd.base.errors import OperatorError
@@ -171,20 +170,16 @@ class Finder:
         """Return the actions to offer, author by author. Possible mistakes come first, and routine
         writes last. No author fills the list."""
         found = self._search(CHANGES_GLANCED_AT) if proposal.action else self._recent
-        seen: Counter[tuple[str, bool]] = Counter()
-        rank = {}
-        for action in found.actions:
-            seen[key := (author_of(action.newest), action.is_routine)] += 1
-            rank[action.name] = seen[key] > 2 - action.is_routine, *_order(action)
-        largest = sorted((one for one in found.actions if one.is_notable), key=lambda a: -a.size)
-        latest = sorted(found.actions, key=lambda one: rank[one.name])
-        latest = [one for one in latest if not (one.is_routine and rank[one.name][0])]
-        own = [*filter(None, [proposal.action]), *proposal.related]
-        by_name = {one.name: one for one in (*own, *largest[:LARGEST], *latest)}
         groups: dict[tuple[str, bool], list[Action]] = {}
-        for action in sorted(islice(by_name.values(), LISTED), key=_order):
-            groups.setdefault((author_of(action.newest), action.is_routine), []).append(action)
-        actions = [action for group in groups.values() for action in group]
+        for action in sorted(found.actions, key=_order):
+            groups.setdefault(action.group, []).append(action)
+        latest = [own[: 1 if own[0].is_routine else LISTED // 2] for own in groups.values()]
+        largest = sorted((one for one in found.actions if one.is_notable), key=lambda a: -a.size)
+        meant = [*filter(None, [proposal.action]), *proposal.related, *largest[:LARGEST]]
+        chosen = {one.name: one for one in (*meant, *sorted(chain(*latest), key=_order))}
+        places = {group: place for place, group in enumerate(groups)}
+        actions = sorted(islice(chosen.values(), LISTED), key=_order)
+        actions.sort(key=lambda action: places.get(action.group, 0))
         names = {action.name for action in actions}
         unlisted = sum(not (one.is_routine or one.name in names) for one in found.actions)
         return FoundActions(actions, found.since_ms, unlisted)
@@ -220,7 +215,8 @@ class Finder:
                 break
         if lowest:
             page.end_at_gap()
-        return FoundActions(self._actions(page, lowest), since_ms if lowest else None)
+        is_all = not lowest and page.following() is None
+        return FoundActions(self._actions(page, lowest), None if is_all else since_ms)
 
     def _actions(self, page: RunPage, lowest: int) -> list[Action]:
         actions = actions_of(page, self.history.marks(lowest))

@@ -71,7 +71,7 @@ class Mark:
             own = json.loads(change.data or b"")
             ranges = tuple(WriteRange(*fields) for fields in own["ranges"])
             head = own["path"], ranges, own["session"], own["by"], own["choices"], own["finished"]
-        except BAD_JSON:  # history.omit has left the value out
+        except BAD_JSON:
             return None
         return cls(*head, change.zxid, change.time_ms)
 

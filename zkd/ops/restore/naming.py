@@ -91,6 +91,9 @@ def left_out(history: HistoryReader, part: Action, upto: int = 0) -> list[Action
     while True:
         page = RunPage(Position(MAX_ZXID, {}), math.inf)
         period = first.time_ms - reach_ms, last_ms + reach_ms
+        beside = history.of_commands(sessions, authors, *period, without=part.zxids)
+        if not any(changes for changes, _ in beside):
+            return []
         for changes, segment in history.of_commands(sessions, authors, *period):
             page.add(changes, segment.first_ms)
             if page.count > CHANGES_AROUND:

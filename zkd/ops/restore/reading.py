@@ -7,7 +7,7 @@ OperatorError.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from itertools import chain
 
 from zkd.base.errors import Reason
@@ -15,7 +15,7 @@ from zkd.base.jute.codec import long_at
 from zkd.config import Config
 from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
-from zkd.ops.archive.segment import Segment
+from zkd.ops.archive.segment import Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.ops.restore.marks import PARENT, Mark, Marks
@@ -55,10 +55,15 @@ class HistoryReader:
         return chain.from_iterable(self.completed(changes) for changes, _ in steps)
 
     def of_commands(
-        self, sessions: Collection[int], authors: Collection[str], since_ms: int, until_ms: int
+        self,
+        sessions: Collection[int],
+        authors: Collection[str],
+        since_ms: int,
+        until_ms: int,
+        without: Container[int] = (),
     ) -> Iterator[Step]:
         """The changes of the whole tree in a period, by some signed sessions and by the new
-        connections of some authors. The transactions of all others are not decoded."""
+        connections of some authors. It skips other transactions, and the zxids `without`."""
         after = self.zxid_before(since_ms)
         upto = min((f.last for f in self.timeline.files if f.last_ms > until_ms), default=MAX_ZXID)
         for part in scanning.parts(self.timeline, after, upto):
@@ -67,6 +72,7 @@ class HistoryReader:
             new = (one for one in part.callers if one.first > after and one.last > part.after)
             wanted = {*sessions, *(one.session for one in new if author_of_caller(one) in authors)}
             bodies = [body for body in part if long_at(body, 0) in wanted]
+            bodies = [body for body in bodies if zxid_of(body) not in without]
             if bodies and part.first_ms <= until_ms:
                 own = Segment.of(part.after, bodies, part.callers)
                 changes = list(ChangeFinder(ROOT, recursive=True).changes(own))
