@@ -33,8 +33,8 @@ from zkd.plugins.trees import require_data
     "--by", metavar="AUTHOR",
     help="Undo the writes of this login, address or session, such as digest:deploy.",
 )  # fmt: skip
-@click.option("--since", type=options.ZONED_MOMENT, help="With --by: from this point in time on.")
-@click.option("--until", type=options.ZONED_MOMENT, help="With --by: up to this point in time.")
+@options.since("With --by: undo from this point in time on.", type=options.ZONED_MOMENT)
+@options.until("With --by: undo up to this point in time.", type=options.ZONED_MOMENT)
 @click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
 @click.option(
     "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),
