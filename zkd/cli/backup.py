@@ -100,6 +100,7 @@ _TITLES = ("timeline", "server", "restores", "from", "to", "zxids", "snapshots",
     "copy.",
 )
 @options.as_json("Print one JSON object per round.")
+@unwound_on_sigterm()
 def backup(
     job: BackupJob,
     follow: bool,
@@ -182,6 +183,7 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
 @click.command("list")
 @with_backup
 @options.as_json()
+@unwound_on_sigterm()
 def listing(job: BackupJob, as_json: bool) -> None:
     """List the time ranges that a backup can restore, and its gaps.
 

@@ -373,6 +373,30 @@ def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
     assert (status, "Read-only" in printed, "zkd install-service" in printed) == (2, True, True)
 
 
+def test_a_failed_removal_is_a_warning_until_a_removal_succeeds(
+    backups: Backups, metrics: Metrics
+) -> None:
+    def problems() -> list[str]:
+        printed = backups.run_zkd("status", "--data", backups.server.data_dir, "--json")[1]
+        return [problem["code"] for problem in json.loads(printed)["problems"]]
+
+    keep_nothing = [f"--set=backup.keep.{key}=0" for key in ("transactions", "daily", "weekly")]
+    backups.use_commands("put", "get", "list", delete="echo AccessDenied {name} >&2; exit 1")
+    backups.grow()
+    begun_s = time.time()
+    done = backups.grow("--new-snapshot", *keep_nothing)
+    assert (done["warnings_codes"], done["removed"]) == (["backup_not_purged"], 0)
+    recorded = read_status(backups.server.data_dir, BACKUP)
+    assert recorded.good_s > begun_s
+    assert "AccessDenied" in done["warnings"][0]
+    assert "AccessDenied" in recorded.removal_error
+    assert (metrics()["failed"], metrics()["removal_failed"]) == (0, 1)
+    assert "backup_not_purged" in problems()
+    backups.use_commands("put", "get", "list", "delete")
+    assert backups.json(*keep_nothing)["removed"]
+    assert metrics()["removal_failed"] == 0
+
+
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
 def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     backups: Backups, tmp_path: Path, ending: signal.Signals

@@ -238,6 +238,14 @@ def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
     assert max(waits) <= 3
 
 
+def restic_manual(release: str, home: Path, patch: pytest.MonkeyPatch) -> Manual:
+    (home / "password").write_text("secret")
+    (home / "restic.env").write_text(
+        f"export RESTIC_REPOSITORY={home}/repository RESTIC_PASSWORD_FILE={home}/password\n"
+    )
+    return Manual("restic", release, home, patch)
+
+
 @pytest.mark.needs("restic")
 @pytest.mark.suite("operation")
 @pytest.mark.parametrize("release", ["debian", "current"])
@@ -248,11 +256,52 @@ def test_restic_keeps_a_backup(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    manual = Manual("restic", release, tmp_path, monkeypatch)
-    (tmp_path / "password").write_text("secret")
-    (tmp_path / "restic.env").write_text(
-        f"export RESTIC_REPOSITORY={tmp_path}/repository RESTIC_PASSWORD_FILE={tmp_path}/password\n"
-    )
-    whole_life(manual, zookeeper, run_zkd)
+    whole_life(restic_manual(release, tmp_path, monkeypatch), zookeeper, run_zkd)
     kept = json.loads(shell(f". {tmp_path}/restic.env; restic snapshots --json"))
     assert len(kept) == 2  # the last snapshot and the last manifest
+
+
+@pytest.mark.needs("restic")
+@pytest.mark.suite("operation")
+@pytest.mark.parametrize("release", ["debian", "current"])
+def test_no_lock_of_restic_outlasts_a_stop(
+    release: str,
+    zookeeper: Server,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """While the file `slow` exists, the input of a snapshot's upload does not end."""
+
+    def locks() -> list[Path]:
+        return list((tmp_path / "repository" / "locks").iterdir())
+
+    def stop_an_upload(*words: str) -> None:
+        command = [sys.executable, "-m", "zkd", "backup", file, "--new-snapshot", *words]
+        with subprocess.Popen(command) as process:
+            try:
+                until(lambda: began.exists() and locks(), 120)
+                process.terminate()
+                process.wait(120)
+            finally:
+                process.kill()
+        began.unlink()
+
+    manual = restic_manual(release, tmp_path, monkeypatch)
+    shell(manual.setup)
+    slow, began = tmp_path / "slow", tmp_path / "began"
+    stall = f"case {{name}} in *tree*) [ ! -e {slow} ] || {{ touch {began}; sleep 200; }};; esac"
+    manual.keys = manual.keys.replace("restic backup", f"{{ cat; {stall}; }} | restic backup")
+    file = manual.configuration(zookeeper.data_dir, zookeeper.port)
+    assert run_zkd("backup", file)[0] == 0
+    slow.touch()
+    for words in ([], ["--follow"]):
+        stop_an_upload(*words)
+        assert not locks(), words
+    slow.unlink()
+
+    killed = f". {tmp_path}/restic.env; exec restic backup -q --stdin"
+    with subprocess.Popen(killed, shell=True, stdin=subprocess.PIPE) as restic:
+        until(lambda: [lock for lock in locks() if "tmp" not in lock.name], 120)
+        restic.kill()
+    assert (run_zkd("backup", file)[0], locks()) == (0, [])

@@ -8,6 +8,7 @@ and a server that the command starts in the background can write to its output a
 from __future__ import annotations
 
 import os
+import select
 import signal
 import subprocess
 import tempfile
@@ -19,6 +20,12 @@ from typing import BinaryIO, Final
 POLL_S: Final = 0.05
 GRACE_S: Final = 2
 """The time between SIGTERM and SIGKILL, in which a command can release its locks."""
+FINISH_S: Final = 5
+"""The time in which a command may finish by itself when zkd is stopped. A short command of restic
+spends much of its second in a step in which any signal leaves its lock behind."""
+_NEEDS_SIGINT: Final = "restic"
+"""Old releases of this program, such as Debian 12's, release their lock at SIGINT, and not at
+SIGTERM. Later releases treat both alike."""
 _OUTPUT_BYTES: Final = 8192
 _FROM_ENVIRONMENT: Final = 'eval "unset ZKD_COMMAND; $ZKD_COMMAND"'
 """Every user of the machine can read the arguments of a shell, but not its environment."""
@@ -72,7 +79,8 @@ def _end_family(process: subprocess.Popen[bytes]) -> None:
 @contextmanager
 def detached(command: str, source: BinaryIO | None = None) -> Iterator[subprocess.Popen[bytes]]:
     """Start a command in a session of its own, with pipes for its output and `source` as its input.
-    It is ended if it outlasts the block or this process. Raises OSError and ValueError."""
+    It is ended if it outlasts the block or this process. If the block is left because this process
+    is being stopped, the command first gets FINISH_S. Raises OSError and ValueError."""
     with (
         _start(_GUARD, subprocess.PIPE, subprocess.DEVNULL) as guard,
         _start(command, source or subprocess.DEVNULL, subprocess.PIPE) as process,
@@ -80,6 +88,12 @@ def detached(command: str, source: BinaryIO | None = None) -> Iterator[subproces
         try:
             _send_line(guard, str(process.pid))
             yield process
+        except BaseException as error:
+            if not isinstance(error, Exception | GeneratorExit):
+                deadline = time.monotonic() + FINISH_S
+                while process.poll() is None and time.monotonic() < deadline:
+                    _discard_output(process)
+            raise
         finally:
             if process.returncode is None:
                 _end_group(process)
@@ -106,12 +120,38 @@ def _send_line(guard: subprocess.Popen[bytes], line: str) -> None:
 
 
 def _end_group(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGTERM to the processes of a command, and SIGKILL to those that outlast GRACE_S."""
-    deadline = time.monotonic() + GRACE_S
+    """Ask the processes of a command to end, and send SIGKILL to those that outlast GRACE_S."""
     with suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, signal.SIGTERM)
+        _ask_to_end(process.pid)
+        deadline = time.monotonic() + GRACE_S
         while time.monotonic() < deadline:
-            time.sleep(POLL_S)
+            _discard_output(process)
             process.poll()
             os.killpg(process.pid, 0)
         os.killpg(process.pid, signal.SIGKILL)
+
+
+def _ask_to_end(group: int) -> None:
+    """Send SIGTERM to the processes of a group, but SIGINT to those of _NEEDS_SIGINT."""
+    import psutil
+
+    names = {}
+    for pid in psutil.pids():
+        with suppress(OSError, psutil.Error):
+            if os.getpgid(pid) == group:
+                names[pid] = psutil.Process(pid).name()
+    if _NEEDS_SIGINT not in names.values():
+        os.killpg(group, signal.SIGTERM)  # this also reaches a process that has just started
+        return
+    # Shells come first, or they would go on with their next command.
+    for pid in sorted(names, key=lambda pid: names[pid] == _NEEDS_SIGINT):
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGINT if names[pid] == _NEEDS_SIGINT else signal.SIGTERM)
+
+
+def _discard_output(process: subprocess.Popen[bytes]) -> None:
+    """Empty a command's pipes, or else wait for POLL_S. A full pipe would keep it from ending."""
+    pipes = [pipe for pipe in (process.stdout, process.stderr) if pipe is not None]
+    pieces = [pipe.read(_OUTPUT_BYTES) for pipe in select.select(pipes, [], [], 0)[0]]
+    if not any(pieces):
+        time.sleep(POLL_S)

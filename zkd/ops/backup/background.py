@@ -8,15 +8,17 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
-from typing import Final
+from typing import Final, NoReturn
 
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.system import shell
 from zkd.base.system.parent import die_with_parent
 from zkd.ops.archive.names import SnapshotFile
 from zkd.storage import database
@@ -24,6 +26,10 @@ from zkd.storage import database
 RETRY_S: Final = 2.0
 RETRY_MAX_S: Final = 600.0
 """The pause after a failed snapshot doubles from the first value to the second."""
+CANCEL_S: Final = shell.FINISH_S + shell.GRACE_S + 1
+"""The time in which a child that is canceled can end its command."""
+_CANCEL: Final = signal.SIGUSR1
+"""The parent's order to end. SIGINT and SIGTERM may reach both processes at once."""
 
 SentSnapshots = tuple[list[SnapshotFile], int]
 """The snapshots that have reached the destination, and their bytes."""
@@ -81,13 +87,21 @@ class BackgroundSnapshot:
         """End the child and its command. A snapshot in the outbox stays there."""
         if self._child is not None:
             (process, results), self._child = self._child, None
+            if process.pid is not None and process.is_alive():
+                os.kill(process.pid, _CANCEL)
+                process.join(CANCEL_S)
             process.kill()
             process.join()
             results.close()
 
 
+def _unwind(*_: object) -> NoReturn:
+    sys.exit(1)
+
+
 def _run(send: Callable[[], SentSnapshots], results: Connection, parent: int) -> None:
     die_with_parent(parent)
+    signal.signal(_CANCEL, _unwind)
     for number in (signal.SIGINT, signal.SIGTERM):  # the parent ends this process
         signal.signal(number, lambda *_: None)  # commands would inherit SIG_IGN
     try:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from itertools import filterfalse
 from typing import BinaryIO, Final
 
 from zkd.base.errors import OperatorError
@@ -72,10 +73,17 @@ class Catalog(Store):
                 "mount its volume; if it was emptied on purpose, run zkd backup with --start-over",
                 code="backups_missing",
             )
+        self._refused: set[str] = set()
+        """Merged segments that could not be removed, and are not tracked until the next purge."""
+        self.leftovers: list[str] = []
+        """The unfinished files of an interrupted backup that could not be removed."""
         if isinstance(self._store, FolderStore):
             for name in () if is_shared else listed:
                 if name.endswith((".part", ".part.lock")) and name[1:9] in self.own:
-                    self._store.remove(name)
+                    try:
+                        self._store.remove(name)
+                    except OperatorError:  # the purge tries again, and reports it
+                        self.leftovers.append(name)
         else:
             if not is_shared:
                 self._state.compact()
@@ -151,7 +159,9 @@ class Catalog(Store):
         if not isinstance(self._store, FolderStore):
             return False
         known = self.timeline_names()
-        changed = filter(parse, self._names.symmetric_difference(self._store.names()))
+        changed = filter(
+            parse, self._names.symmetric_difference(self._store.names()) - self._refused
+        )
         return any(name[:8] in self.own or name[:8] not in known for name in changed)
 
     def __contains__(self, name: str) -> bool:
@@ -177,6 +187,19 @@ class Catalog(Store):
         for file in expired([self.timeline(timeline)], [], rule):
             self._track(file.name, exists=False)
 
+    def set_aside(self, files: Iterable[SegmentFile]) -> None:
+        """Stop tracking merged segments that cannot be removed, until `take_back`. There is one for
+        each round, so every round would take longer than the one before."""
+        for file in files:
+            if file.name in self._names:
+                self._refused.add(file.name)
+                self._track(file.name, exists=False)
+
+    def take_back(self) -> None:
+        """Track the files of `set_aside` again."""
+        while self._refused:
+            self._track(self._refused.pop(), exists=True)
+
     def _track(self, name: str, *, exists: bool) -> None:
         (self._names.add if exists else self._names.discard)(name)
         self._timelines.pop(name[:8], None)
@@ -189,7 +212,32 @@ class Catalog(Store):
 def purge(catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule) -> Iterator[str]:
     """Remove files one by one, and yield the name of each; the caller may stop at any of them.
 
-    `present`: the name of the timeline that the server is in. Raises OperatorError."""
+    `present`: the name of the timeline that the server is in. Raises OperatorError, but only after
+    it has tried each kind of file: a store that protects young files still removes expired ones."""
+    catalog.take_back()
+    living, ended = _living_and_ended(catalog, present, rule)
+    old = expired(living, ended, rule)
+    merged_ms, is_old = rule.now_ms - MERGED_STAY_MS, set(old).__contains__
+    merged = [file for timeline in living for file in covered(timeline.files, merged_ms)]
+    errors = []
+    for removals in (
+        _remove_leftovers(catalog),
+        _remove_merged(catalog, filterfalse(is_old, merged)),
+        _remove_expired(catalog, old, ended, origin),
+    ):
+        try:
+            yield from removals
+        except OperatorError as error:
+            errors.append(error)
+    if errors:
+        catalog.set_aside(merged)
+        raise errors[0]
+
+
+def _living_and_ended(
+    catalog: Catalog, present: str, rule: Rule
+) -> tuple[list[Timeline], list[Timeline]]:
+    """Divide the timelines that this server may purge by whether a moment of theirs is kept."""
     now_ms = rule.now_ms
     listed = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
     own = (timeline.snapshots for timeline in listed if timeline.name in catalog.own)
@@ -213,14 +261,32 @@ def purge(catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule) -> I
             heard_ms = max(last_ms, catalog.others[name].time_ms)
             if heard_ms < rule.silent_ms:
                 ended.append(timeline)
-    files: list[SegmentFile | SnapshotFile] = [
-        file for timeline in living for file in covered(timeline.files, now_ms - MERGED_STAY_MS)
-    ]
-    files += expired(living, ended, rule)
+    return living, ended
+
+
+def _remove_leftovers(catalog: Catalog) -> Iterator[str]:
+    while catalog.leftovers:
+        catalog.remove(catalog.leftovers[-1])
+        yield catalog.leftovers.pop()
+
+
+def _remove_merged(catalog: Catalog, files: Iterable[SegmentFile]) -> Iterator[str]:
+    for file in files:
+        catalog.remove(file.name)
+        yield file.name
+
+
+def _remove_expired(
+    catalog: Catalog,
+    files: list[SegmentFile | SnapshotFile],
+    ended: list[Timeline],
+    origin: ServerOrigin,
+) -> Iterator[str]:
+    """Stop at the first failure, because only the order of `files` leaves a valid backup."""
     ended_names = {timeline.name for timeline in ended}
     promising = {timeline.name for timeline in ended if timeline.files}
     # Those of living timelines come first: their removal needs no room for a new manifest.
-    for file in sorted(dict.fromkeys(files), key=lambda file: file.timeline in ended_names):
+    for file in sorted(files, key=lambda file: file.timeline in ended_names):
         if file.timeline in promising:  # its manifest must no longer name its transactions
             promising.remove(file.timeline)
             manifest = catalog.manifests.get(file.timeline, Manifest(origin))

@@ -90,7 +90,8 @@ class Rounds:
             data_dir, error = self.job.config.data_dir, str(done.snapshot_error or "")
             if done.complete_ms is not None and not self._edited.needs_snapshot():
                 times = done.complete_ms / 1000, done.seconds, done.shortfall_ms / 1000
-                status.record_success(data_dir, status.BACKUP, *times, bool(done.contenders), error)
+                faults = bool(done.contenders), error, str(done.removal_error or "")
+                status.record_success(data_dir, status.BACKUP, *times, *faults)
             elif error:
                 status.record_failure(data_dir, status.BACKUP, error)
         return done
@@ -231,6 +232,14 @@ def warnings_of(done: Round) -> list[Reason]:
                 "some transactions cannot be backed up, because they have left the log and the "
                 "history omits their values (history.omit); back up more often or raise "
                 "log.retain",
+            )
+        )
+    if error := done.removal_error:
+        warnings.append(
+            Reason(
+                "backup_not_purged",
+                f"old files cannot be removed, so the destination keeps growing: {error.where}: "
+                f"{error.what}; {error.mend}",
             )
         )
     return warnings

@@ -61,6 +61,10 @@ IDLE_MANIFEST_EVERY_S: Final = 60
 in each round, because only the manifest reveals that the newest file is lost."""
 PURGE_WITHIN_S: Final = 0.5
 """A round of a continuous backup stops removing files after this time, and at least two files."""
+PURGE_RETRY_S: Final = 30.0
+PURGE_PAUSE: Final = 20
+"""After a failed removal, a continuous backup removes nothing for PURGE_RETRY_S, or for this
+multiple of the attempt's duration if that is longer. Transactions wait during an attempt."""
 SILENT_MS: Final = 2 * DAY
 """Another member's timeline is left to that member until it has not grown for this time."""
 SPARE_BYTES: Final = 16 << 20
@@ -77,6 +81,7 @@ class Round:
     zkd/ops/archive/timeline.py. `contenders`: see `Place`. `omitted`: transactions were not sent,
     because the server has them only without their values. `damage`: the damage in the log that has
     caused the gap. `snapshot_error`: why the last snapshot beside the rounds has failed.
+    `removal_error`: why the last attempt to remove old files has failed.
     """
 
     timeline: str = ""
@@ -93,6 +98,7 @@ class Round:
     contenders: tuple[str, ...] = ()
     damage: LogDamage | None = None
     snapshot_error: OperatorError | None = None
+    removal_error: OperatorError | None = None
 
 
 class Sender:
@@ -126,6 +132,9 @@ class Sender:
         """The files that an earlier run has left in the outbox."""
         self._purges_owed = 0
         """The rounds for which a due snapshot may wait, while expired files are being removed."""
+        self._removal_error: OperatorError | None = None
+        self._purge_at = 0.0
+        """After `_removal_error`, the monotonic time of the next attempt."""
         self._timeline = ""
         self._lost_ms = 0
         """The end of the last earlier timeline of which the destination lacks a part."""
@@ -165,7 +174,7 @@ class Sender:
                         self._purge(catalog, done, math.inf)
             raise
         if self._destination.can_remove:
-            self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+            self._try_purge(catalog, done, math.inf if last else PURGE_WITHIN_S)
         else:
             catalog.forget_expired(done.timeline, self._rule(catalog))
         if self._is_continuous:
@@ -503,6 +512,18 @@ class Sender:
         if catalog.bytes_put:
             done.complete_ms = complete_ms
 
+    def _try_purge(self, catalog: Catalog, done: Round, within_s: float) -> None:
+        """Remove old files, unless that has failed recently. A failure does not fail the round."""
+        begun = time.monotonic()
+        if begun >= self._purge_at:
+            try:
+                self._purge(catalog, done, begun + within_s)
+            except OperatorError as error:
+                now = time.monotonic()
+                self._purge_at = now + max(PURGE_RETRY_S, PURGE_PAUSE * (now - begun))
+                self._removal_error, self._purges_owed = error, 0
+        done.removal_error = self._removal_error
+
     def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
         if self.is_sending_snapshot:
             self._purges_owed += 2  # a later round may remove only one file more than it adds
@@ -512,7 +533,7 @@ class Sender:
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
-        self._purges_owed = 0
+        self._removal_error, self._purges_owed = None, 0
 
     def _tree(self) -> closing[TreeReader]:
         config = self._config

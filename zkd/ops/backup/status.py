@@ -48,6 +48,8 @@ class BackupStatus:
     ambiguous: bool = False
     failures: int = 0
     """The number of failed attempts since the last successful one."""
+    removal_error: str = ""
+    """Why the last successful backup could not remove old files."""
 
 
 def read(data_dir: Path, name: str) -> BackupStatus | None:
@@ -65,6 +67,7 @@ def read(data_dir: Path, name: str) -> BackupStatus | None:
             str(fields["error"]),
             *metrics,
             int(fields.get("failures", 0)),
+            str(fields.get("removal_error", "")),
         )
     except (OSError, *BAD_JSON):
         return None
@@ -84,10 +87,13 @@ def record_success(
     shortfall_s: float = 0.0,
     ambiguous: bool = False,
     error: str = "",
+    removal_error: str = "",
 ) -> None:
     """Record a good attempt and its duration. `error`: why its snapshot is still missing."""
     before = read(data_dir, name) or BackupStatus(good_s)
-    status = BackupStatus(before.first_s, good_s, seconds, error, shortfall_s, ambiguous)
+    status = BackupStatus(
+        before.first_s, good_s, seconds, error, shortfall_s, ambiguous, removal_error=removal_error
+    )
     _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
 
 
@@ -162,6 +168,7 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
         "zkd_backup_restore_seconds": of(VERIFY, lambda status: status.seconds),
         "zkd_backup_shortfall_seconds": of(BACKUP, lambda status: round(status.shortfall_s, 1)),
         "zkd_backup_ambiguous": of(BACKUP, lambda status: int(status.ambiguous)),
+        "zkd_backup_removal_failed": of(BACKUP, lambda status: int(bool(status.removal_error))),
     }
 
 

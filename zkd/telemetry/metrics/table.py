@@ -249,6 +249,8 @@ _OWN: Final = (
     Spec("zkd_backup_age_seconds", MetricType.GAUGE, "a",
          "time since the last successful backup; absent if no backup is configured or attempted"),
     Spec("zkd_backup_failed", MetricType.GAUGE, "a", "1 if the last backup failed, otherwise 0"),
+    Spec("zkd_backup_removal_failed", MetricType.GAUGE, "a",
+         "1 if the last successful backup could not remove old files, otherwise 0"),
     Spec("zkd_backup_shortfall_seconds", MetricType.GAUGE, "a",
          "part of backup.keep.transactions that precedes the backup's last gap; 0 without a gap"),
     Spec("zkd_backup_ambiguous", MetricType.GAUGE, "a",

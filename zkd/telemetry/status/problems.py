@@ -349,6 +349,10 @@ def _of_backups(seen: Symptoms) -> Iterator[Problem]:
     if (age_s := seen.metrics.get("zkd_backup_age_seconds", 0)) > BACKUP_OLD_S:
         text = f"The last successful backup is {age_s / 3600:.0f} hours old."
         yield Problem(WARNING, "backup_old", text, action, "backup-fails")
+    if seen.metrics.get("zkd_backup_removal_failed"):
+        text = "The backup cannot remove old files, so its destination keeps growing."
+        action = "Read `removal_error` in dataDir/backup/last-backup.json."
+        yield Problem(WARNING, "backup_not_purged", text, action, "backup-fails")
     if seen.metrics.get("zkd_backup_verify_failed"):
         text = "The last verification of the backup failed."
         action = "Run `zkd backup verify`, and check its error message."

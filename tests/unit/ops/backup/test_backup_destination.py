@@ -110,12 +110,12 @@ def test_a_backup_ages_from_its_last_success(
         return [read() for read in status.gauges(tmp_path, configured=configured).values()]
 
     monkeypatch.setattr(time, "time", lambda: 1000.0)
-    assert values() == [None] * 7
-    assert values(configured=True) == [0, None, 0, None, None, None, None]
+    assert values() == [None] * 8
+    assert values(configured=True) == [0, None, 0, None, None, None, None, None]
     status.record_success(tmp_path, status.BACKUP, 100, 1)
-    status.record_success(tmp_path, status.BACKUP, 900, 1, 60, True)
+    status.record_success(tmp_path, status.BACKUP, 900, 1, 60, True, removal_error="denied")
     status.record_failure(tmp_path, status.BACKUP, "away")
-    assert values() == [100, 1, 900, None, None, 60, 1]
+    assert values() == [100, 1, 900, None, None, 60, 1, 1]
     status.record_success(tmp_path, status.VERIFY, 950, 7)
     assert values()[2:5] == [50, 0, 7]
     (tmp_path / status.FOLDER / status.VERIFY).write_text("[")
@@ -136,3 +136,14 @@ def test_a_verification_of_a_named_destination_is_recorded_only_for_a_named_serv
     done = CliRunner().invoke(verify, [*[str(service)] * is_named, "--to", str(empty)])
     assert done.exception.code == "no_backup"
     assert any(path.is_file() for path in data.rglob("*")) is is_named
+
+
+def test_a_command_may_finish_when_zkd_is_stopped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its output is more than a pipe holds."""
+    monkeypatch.setattr("zkd.base.system.shell.FINISH_S", 60)
+    get = f"head -c 200000 /dev/zero && touch {tmp_path}/{{name}}"
+    with pytest.raises(KeyboardInterrupt), configured_store(config(tmp_path, get=get)).open("file"):
+        raise KeyboardInterrupt
+    assert (tmp_path / "file").exists()
