@@ -11,7 +11,6 @@ import sys
 from contextlib import closing
 from types import ModuleType
 
-import psutil
 import pytest
 import yaml
 
@@ -345,8 +344,6 @@ def test_the_backup_container_ends_after_the_last_transfer(tmp_path):
     with subprocess.Popen(command, cwd=tmp_path, env=environ, start_new_session=True) as container:
         try:
             until((tmp_path / "began").exists)
-            # The script knows its sender only when it has begun to wait for it.
-            until(lambda: psutil.Process(container.pid).status() == psutil.STATUS_SLEEPING)
             container.terminate()
             assert container.wait(30) == 0
         finally:

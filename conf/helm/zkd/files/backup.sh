@@ -8,8 +8,9 @@ verified=/data/backup/last-verify.json
 succeeded() { grep -qs '"error": ""' "$1"; }
 pause() { sleep "$1" & wait $!; }
 
-# After SIGTERM, zkd backup sends the last transactions.
-trap '[ -z "$sender" ] || { kill $sender; wait $sender; }; exit 0' TERM
+# After SIGTERM, zkd backup sends the last transactions. The trap reads $!, which bash sets together
+# with the start of a process. If that process is a pause or the verification, it ends at once.
+trap '[ -z "$!" ] || { kill $!; wait $!; } 2> /dev/null; exit 0' TERM
 
 echo "$STORE"
 # zoo.cfg is current only after the server has started.
@@ -24,8 +25,6 @@ done &
 
 while true; do
     zkd backup --follow $config &
-    sender=$!
-    wait $sender
-    sender=
+    wait $!
     pause 30
 done
