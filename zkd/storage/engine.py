@@ -208,7 +208,8 @@ class Engine:
         """The committed zxid when the replay began. The age of the changes up to it is unknown."""
         self._replay_at = 0.0
         """The monotonic time until which the replay is postponed; 0 once the replay may run."""
-        if pending_upto and self._is_long_replay(pending_upto):
+        is_exact = self.tree.fuzzy_upto <= self.tree.zxid  # commands wait for a fuzzy tree
+        if pending_upto and is_exact and self._is_long_replay(pending_upto):
             self._replay_at = time.monotonic() + min(REPLAY_DELAY_S, settings.flush_interval_s)
 
     def _is_long_replay(self, upto: int) -> bool:

@@ -7,6 +7,7 @@ import contextlib
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,6 +30,11 @@ from zkd.base.bus.messages import (
     decode,
 )
 from zkd.base.bus.sockets import Inbox
+from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.store import FolderStore
+from zkd.ops.archive.timeline import timelines
+from zkd.storage.files import HISTORY_NAME
+from zkd.storage.treefile.reader import TreeReader
 
 SNAP = 7 << 32 | 5
 
@@ -162,6 +168,50 @@ def test_a_snapshot_takes_the_place_of_tree_log_and_epochs(member: Member, tree:
     until(lambda: member.tree_zxid() == SNAP + 2)
     assert member.has("/snapped", "/n101", "/n102") == [True, True, False]
     assert member.open() == (SNAP + 3, 2, 8, 8, "", SNAP + 2)
+
+
+@pytest.mark.parametrize("put_aside", ["", "another ensemble's snapshot"])
+def test_the_history_gets_the_committed_part_of_a_replaced_log(
+    member: Member, tree: Tree, put_aside: str
+) -> None:
+    """No admin process is running."""
+    member.order(CommittedMessage, 7)
+    member.order(InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8, put_aside)
+    member.expect(InstalledMessage)
+    [timeline] = timelines(FolderStore(member.data / HISTORY_NAME))
+    assert [(one.after, one.last, len(one)) for one in timeline.segments()] == [(0, 7, 7)]
+
+
+def test_a_history_that_cannot_be_written_does_not_stop_a_snapshot(
+    member: Member, tree: Tree
+) -> None:
+    (member.data / HISTORY_NAME).touch()
+    member.order(CommittedMessage, 7)
+    member.order(InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP, 8, 8)
+    member.expect(InstalledMessage)
+    until(lambda: "history.failed" in member.output.read_text())
+
+
+def test_a_fuzzy_snapshot_can_be_copied_once_its_changes_are_committed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No flush is due by its age, and storage hears of the commit after the reader has begun."""
+
+    def commit_and_refresh(reader: TreeReader) -> int:
+        member.order(CommittedMessage, SNAP + 2)
+        return refresh(reader)
+
+    refresh = TreeReader.refresh
+    monkeypatch.setattr("zkd.ops.archive.server.EXACT_WITHIN_S", LIMIT_S)
+    with Member("flush.interval=1h") as member:
+        member.start("storage")
+        member.open()
+        member.order(InstallMessage, SNAP, rows_behind_the_snapshot(member), SNAP + 2, 8, 8)
+        member.expect(InstalledMessage)
+        monkeypatch.setattr(TreeReader, "refresh", commit_and_refresh)
+        with contextlib.closing(ServerTimeline(member.data, member.data, SNAP + 2)) as timeline:
+            assert [zxid for zxid, _ in timeline.bases()] == [SNAP + 2]
+            assert timeline.put_snapshot(FolderStore(tmp_path), tmp_path / "t").zxid == SNAP + 2
 
 
 def test_a_log_that_lost_its_end_says_so_until_a_snapshot_has_come(

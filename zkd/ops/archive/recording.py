@@ -102,6 +102,22 @@ def seal(timeline: ServerTimeline, origin: ServerOrigin) -> None:
     put_manifest(timeline.store, timeline.name, manifest)
 
 
+def record_before_snapshot(config: Config, committed: int) -> Iterator[SegmentFile]:
+    """Write the log's transactions up to `committed` before a leader's snapshot replaces them, and
+    yield each new file. Raises OperatorError, OSError.
+
+    The recorder may write the same transactions meanwhile; readers accept files that overlap. The
+    manifest stays as it is, because the server may already have the leader's identity."""
+    place = config.data_dir, config.data_log_dir
+    with closing(ServerTimeline(*place, omit=config.history_omit)) as timeline:
+        after = recorded(timeline)
+        while (segment := timeline.from_log(after, committed)) is not None:
+            if timeline.described is None:
+                begin(timeline, origin_of(config))
+            after = segment.last
+            yield put_segment(timeline.store, timeline.name, segment)
+
+
 def base_of(timeline: Timeline) -> SnapshotFile | None:
     """Return the history's newest snapshot from which the present can be reached, or None. It may
     be the empty snapshot of zxid 0, which has no file."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import shutil
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from functools import cached_property
@@ -42,12 +43,15 @@ from zkd.storage.treefile.verification import PageProgress, quiet
 from zkd.storage.txnlog.damage import LogDamage, first_damage
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 from zkd.storage.txnlog.mark import marked_committed
-from zkd.storage.txnlog.waiting import wait_for_log
+from zkd.storage.txnlog.waiting import LOOK_S, wait_for_log
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
 """With at most one caller for this many transactions, a segment gets all callers, which is cheaper
 than finding those that have written."""
+EXACT_WITHIN_S: Final = 10.0
+"""The wait for storage to bring a leader's fuzzy snapshot to one zxid, which takes one replay and
+one flush."""
 
 
 class SnapshotUnavailable(OperatorError):
@@ -94,6 +98,7 @@ class ServerTimeline(Timeline):
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
+            _wait_until_exact(tree, committed or 0)
             self.is_complete = is_logged or not is_member(tree.db)
             """Whether all that the server had acknowledged at `opened_ms` is included."""
             committed = committed or marked_committed(self.log_dir, self.log)
@@ -383,6 +388,14 @@ class BackupSource(ServerTimeline):
                 yield logged
             if (rest := segment.part(done, segment.last)) is not None:
                 yield rest
+
+
+def _wait_until_exact(tree: TreeReader, committed: int) -> None:
+    """Wait for the flush that ends a tree's fuzziness, if a running member has committed enough."""
+    deadline = time.monotonic() + EXACT_WITHIN_S
+    while tree.zxid < tree.fuzzy_upto <= committed and time.monotonic() < deadline:
+        time.sleep(LOOK_S)
+        tree.refresh()
 
 
 def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:

@@ -128,9 +128,7 @@ class Recorder:
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
-        """The monotonic times at which the next segment, upkeep and snapshot are due. The first
-        segment is due at once, because a member that has been away may lose its log to a snapshot
-        of the leader."""
+        """The monotonic times at which the next segment, upkeep and snapshot are due."""
         self._store_omitted_paths()
 
     def _store_omitted_paths(self) -> None:
@@ -234,6 +232,8 @@ class Recorder:
             meta = timeline.meta
             if self._log_identity != (meta.id, meta.generation, meta.losses):
                 self._upkeep_at = 0.0
+                if self._log_identity is not None:  # a new timeline needs a snapshot at once
+                    self._snapshot_at = 0.0
             self._log_identity = (meta.id, meta.generation, meta.losses)
             before, self._recorded = self._recorded, recording.recorded(timeline)
             self.needed_above = self._recorded

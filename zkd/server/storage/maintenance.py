@@ -1,9 +1,10 @@
-"""The storage process's work on its files before and after its main loop.
+"""The storage process's work on its files outside its main loop.
 
 Before the loop, the process restores any snapshot that the admin process has left as
 restore-ID.pending. A failed restore leaves the old data; an interrupted one is repeated. A
 standalone server also gives its data an ensemble ID, which members get by election. After the loop,
-the process rewrites data files that were removed or moved while open.
+the process rewrites data files that were removed or moved while open. Before a leader's snapshot
+replaces the log, the process copies the rest of that log to the history.
 """
 
 from __future__ import annotations
@@ -44,6 +45,10 @@ ASK_AGAIN_S: Final = 5.0
 """The pause between two requests to the supervisor for a restart: one may be lost."""
 POLL_S: Final = 0.02
 """The interval between checks for the supervisor's stop order while waiting for a retry."""
+
+COPY_SHARE: Final = 4
+"""The copy of the log before a leader's snapshot may take this part of initLimit, within which the
+leader expects the snapshot to be installed. Usually it is one segment, and takes milliseconds."""
 
 START_BYTES: Final = 8 * STEP_MIN
 """What a start on a full disk deletes of the spare archives."""
@@ -148,6 +153,27 @@ def seal_before_fork(config: Config) -> None:
             from zkd.ops.archive.recording import seal_history
 
             seal_history(config)
+
+
+def record_log(engine: Engine, child: Child, log: Log) -> None:
+    """Copy the committed transactions that the history lacks, before a leader's snapshot replaces
+    the log. The admin process is not asked, because it may be starting, hung or absent. A failure
+    only leaves a longer gap."""
+    config, committed = child.config, engine.committed
+    if not config.history_retain or committed <= engine.log.meta.purged_to:
+        return
+    from zkd.ops.archive.recording import record_before_snapshot
+
+    deadline = time.monotonic() + config.init_limit * config.tick_time / 1000 / COPY_SHARE
+    try:
+        for file in record_before_snapshot(config, committed):
+            child.alive()
+            if file.last < committed and time.monotonic() > deadline:
+                mend = "the history was far behind when the leader's snapshot replaced the log"
+                log.warning("history.gap", after=hex(file.last), upto=hex(committed), mend=mend)
+                return
+    except (OperatorError, OSError) as error:
+        log.error("history.failed", reason=str(error))
 
 
 def _is_of_member(data_dir: Path, ensemble: EnsembleIdentity) -> bool:

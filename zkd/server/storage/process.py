@@ -442,6 +442,8 @@ class StorageProcess:
             )
         else:
             zxid, rows = message.zxid, message.rows
+            # First, because a rescue treats the whole log as committed.
+            maintenance.record_log(engine, self.child, self.log)
             if message.put_aside:
                 self._rescue(message.put_aside)
             elif self._is_of_other_origin():

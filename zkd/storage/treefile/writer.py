@@ -102,6 +102,7 @@ class TreeWriter:
         self.digest = meta.digest
         self.node_count = meta.node_count
         self.data_bytes = meta.data_bytes
+        self.fuzzy_upto = meta.fuzzy_upto
         values = schema.read_meta(self.db)
         self.based: Any = values.get("based", 0)
         """The zxid of the last full checkpoint, to detect an old main file beside a newer WAL."""
@@ -187,6 +188,7 @@ class TreeWriter:
         """Record that the tree is from a fuzzy snapshot, with some changes up to zxid `upto`."""
         with self.db:
             schema.put_tree_meta(self.db, {"fuzzy_upto": upto})
+        self.fuzzy_upto = upto
 
     def set_configuration(self, text: bytes, version: int, time_ms: int) -> None:
         """Write the data of /zookeeper/config if it differs. No changes may be buffered yet.
@@ -228,6 +230,7 @@ class TreeWriter:
         return self._job is not None
 
     def _due(self, now: float) -> bool:
+        """Whether to flush. A fuzzy tree cannot be copied, so it is made exact without delay."""
         new = self._new
         if not (new.txns or self._waiting) or now < self._retry_at:
             return False
@@ -238,7 +241,7 @@ class TreeWriter:
         settings = self.settings
         if self.zxid < self._requested <= self.taken or is_urgent(new, settings):
             return True
-        if self.zxid < self.awaited:
+        if self.zxid < self.awaited or self.zxid < self.fuzzy_upto <= self.taken:
             return True
         if self._planned_by is not settings or now - self._since >= self._after_s:
             self._planned_by, self._after_s = settings, delay_s(new, settings, self._since_unix)
