@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from typing import Any, Final
@@ -15,8 +15,9 @@ from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES, op_name
 from zkd.cli import options, terminal
 from zkd.cli.tables import RowPrinter
 from zkd.cli.znodes import data_fields, data_text
-from zkd.ops.archive.changes import HistoryEntry
+from zkd.ops.archive.changes import HistoryEntry, Wanted
 from zkd.ops.archive.history import Moment, time_text
+from zkd.ops.archive.latest import last_changes
 from zkd.ops.archive.timeline import ZxidSpan
 from zkd.ops.client.target import Target
 from zkd.ops.local.authors import with_authors
@@ -79,16 +80,14 @@ def history(
     zone is in UTC.
     """
     config = None if target.stored else target.files
+    wanted = Wanted(path, recursive, operations, session)
     with target.history(from_backup=from_backup) as source:
-        entries: Iterable[HistoryEntry] = source.changes(
-            path, recursive=recursive, since=since, until=until
-        )
-        if operations:
-            entries = (change for change in entries if change.op in operations)
-        if session is not None:
-            entries = (change for change in entries if change.session == session)
-        if last is not None:
-            entries = deque(entries, last)
+        entries: Iterable[HistoryEntry]
+        if last is None:
+            changes = source.changes(path, recursive=recursive, since=since, until=until)
+            entries = filter(wanted.admits, changes)
+        else:
+            entries = last_changes(source, wanted, last, since, until)
         if config is not None and not from_backup:
             entries = with_authors(entries, config)
         count = 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,6 +31,25 @@ class HistoryEntry(TxnChange):
     caller: Caller | None
     author_unknown: Reason | None = None
     """Why a client's change has no caller, as a sentence (zkd/ops/local/authors.py)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The changes that a question is about: those of a znode, with `recursive` also those below it.
+    `operations` and the unsigned `session` narrow them if they are given."""
+
+    path: str
+    recursive: bool = False
+    operations: Collection[str] = ()
+    session: int | None = None
+
+    def has_operation(self, name: str) -> bool:
+        """Whether the changes by this operation are wanted."""
+        return not self.operations or name in self.operations
+
+    def admits(self, change: TxnChange) -> bool:
+        """Whether a change of a wanted znode has a wanted operation and session."""
+        return self.has_operation(change.op) and self.session in (None, change.session)
 
 
 def needs_whole_tree(path: str) -> bool:
@@ -80,28 +99,38 @@ class ChangeFinder:
         callers = Callers(segment.callers)
         for body in segment.containing(self._needles):
             entry = txn.decode(body)
-            header = entry.header
-            expired = header.type == Op.CLOSE_SESSION and not header.cxid
-            for change in self._applied(entry):
-                path = change.path
-                wanted = path == self._path or (self._recursive and is_below(path, self._path))
-                if not wanted or change.type not in ZNODE_WRITES:
-                    continue
+            for change in self._entries([*self._unlisted(entry), *changes(entry)], callers):
                 if change.type != Op.SET_DATA:
                     self._note_owner(change)
-                caller = None if expired else callers.find(header.session, header.zxid)
-                yield HistoryEntry(header, change.type, path, change.record, caller)
+                yield change
 
-    def _applied(self, entry: txn.DecodedTxn) -> list[TxnChange]:
-        """Return the changes of a transaction unless it has failed. The end of a session need not
-        name its ephemeral znodes, so the ones that the session was seen to create are added."""
-        header, listed = entry.header, changes(entry)
-        if header.type == Op.MULTI and Op.ERROR in [change.type for change in listed]:
+    def listed(self, body: bytes, callers: Callers) -> list[HistoryEntry]:
+        """Return the wanted changes that a transaction lists. Unlike `changes`, this takes
+        transactions in any order. Raises Malformed."""
+        return self._entries(changes(txn.decode(body)), callers)
+
+    def _entries(self, operations: list[TxnChange], callers: Callers) -> list[HistoryEntry]:
+        """Return the wanted changes among a transaction's operations; none if it has failed."""
+        entries = []
+        for change in operations:
+            header, path = change.header, change.path
+            if change.type == Op.ERROR:
+                return []
+            wanted = path == self._path or (self._recursive and is_below(path, self._path))
+            if wanted and change.type in ZNODE_WRITES:
+                expired = header.type == Op.CLOSE_SESSION and not header.cxid
+                caller = None if expired else callers.find(header.session, header.zxid)
+                entries.append(HistoryEntry(header, change.type, path, change.record, caller))
+        return entries
+
+    def _unlisted(self, entry: txn.DecodedTxn) -> list[TxnChange]:
+        """The end of a session need not list its ephemeral znodes. If it has no list, return the
+        deletions of the ones that the session was seen to create."""
+        header = entry.header
+        if header.type != Op.CLOSE_SESSION or entry.record is not None:
             return []
-        if header.type == Op.CLOSE_SESSION and (seen := self._ephemerals.get(header.session)):
-            unnamed = sorted(seen - {change.path for change in listed})
-            listed += [TxnChange(header, Op.DELETE, path, None) for path in unnamed]
-        return listed
+        seen = self._ephemerals.get(header.session, ())
+        return [TxnChange(header, Op.DELETE, path, None) for path in sorted(seen)]
 
     def _note_owner(self, change: TxnChange) -> None:
         path, session = change.path, change.header.session

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
@@ -18,7 +19,7 @@ from zkd.ops.archive.omitting import is_same_transaction
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, time_of
 from zkd.ops.archive.store import Store
-from zkd.ops.archive.timeline import Keys, Timeline, ZxidSpan, timelines
+from zkd.ops.archive.timeline import Timeline, ZxidSpan, timelines
 from zkd.storage.snapshots.renewal import Renewal, lineage_of, related
 from zkd.storage.txnlog.log import MAX_ZXID
 
@@ -57,6 +58,27 @@ class Point:
         OperatorError."""
         body = self.timeline.transaction(self.zxid)
         return None if body is None else time_of(body)
+
+
+@dataclass(frozen=True, slots=True)
+class Stretch:
+    """The transactions of a timeline above `after` up to `upto`. `others` are the timelines that
+    may have the same transactions, with more callers."""
+
+    timeline: Timeline
+    after: int
+    upto: int
+    others: Sequence[Timeline]
+
+    def add_callers(self, segment: Segment) -> None:
+        """Add to one of its segments the callers that other members have recorded."""
+        for other in self.others:
+            for same in other.segments(segment.after, segment.last):
+                own = segment.part(same.last - 1, same.last)
+                if own is not None and is_same_transaction(own[0], same[-1]):
+                    known = Callers(segment.callers)
+                    known.widen(certain_callers(same.callers, same.last))
+                    segment.callers = list(known)
 
 
 class ArchiveHistory:
@@ -125,24 +147,37 @@ class ArchiveHistory:
         """The changes of a znode, with `recursive` also of those below it, the oldest first. Both
         `since` and `until` are included."""
         since, until = since or Moment(), until or Moment()
+        finder = ChangeFinder(path, recursive=recursive)
+        changes = self.changes_in(self.stretches(since, until), finder)
+        return (change for change in changes if is_between(change, since, until))
+
+    def changes_in(
+        self, stretches: Iterable[Stretch], finder: ChangeFinder
+    ) -> Iterator[HistoryEntry]:
+        """Yield the changes that a finder finds in consecutive stretches."""
+        for stretch in stretches:
+            for segment in stretch.timeline.segments(stretch.after, stretch.upto, finder.keys):
+                if not segment.is_skipped:
+                    stretch.add_callers(segment)
+                    with self.explained(segment):
+                        yield from finder.changes(segment)
+
+    @contextmanager
+    def explained(self, segment: Segment) -> Iterator[None]:
+        """Report a malformed transaction of a segment as damage."""
+        try:
+            yield
+        except Malformed as error:
+            what = f"a transaction after 0x{segment.after:x} cannot be read: {error}"
+            raise Damaged(what, self.where) from error
+
+    def stretches(self, since: Moment, until: Moment) -> Iterator[Stretch]:
+        """Yield the stretches of all timelines that may lie between two moments, the oldest first.
+        A transaction that is in several timelines is in one stretch."""
+        after = (since.zxid or 0) - 1
+        upto = MAX_ZXID if until.zxid is None else until.zxid
         earliest = -math.inf if since.time_ms is None else since.time_ms
         latest = math.inf if until.time_ms is None else until.time_ms
-        finder = ChangeFinder(path, recursive=recursive)
-        upto = MAX_ZXID if until.zxid is None else until.zxid
-        for segment in self._segments((since.zxid or 0) - 1, upto, earliest, latest, finder.keys):
-            try:
-                entries = list(finder.changes(segment))
-            except Malformed as error:
-                what = f"a transaction after 0x{segment.after:x} cannot be read: {error}"
-                raise Damaged(what, self.where) from error
-            yield from (change for change in entries if earliest <= change.time_ms <= latest)
-
-    def _segments(
-        self, after: int, upto: int, earliest: float, latest: float, keys: Keys
-    ) -> Iterator[Segment]:
-        """Yield the segments of all timelines that may lie between two zxids and two times. A
-        transaction that is in several timelines is yielded once, with the callers of all of
-        them."""
         done: list[tuple[Timeline, ZxidSpan]] = []
         spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
         if all(related(timeline.ensemble, spans[0][0].ensemble) for timeline, _ in spans):
@@ -166,10 +201,7 @@ class ArchiveHistory:
             others = [
                 timeline for timeline, its in spans[number + 1 :] if its.first_ms <= span.last_ms
             ]
-            for segment in timeline.segments(begin, end, keys):
-                for other in others:
-                    _add_callers(segment, other)
-                yield segment
+            yield Stretch(timeline, begin, end, others)
             done.append((timeline, span))
 
     # -- moments -------------------------------------------------------------------------------
@@ -334,14 +366,10 @@ def _shared_end(timeline: Timeline, span: ZxidSpan, earlier: Timeline, its: Zxid
     return last if is_same_transaction(timeline.transaction(last), earlier.transaction(last)) else 0
 
 
-def _add_callers(segment: Segment, other: Timeline) -> None:
-    """Add to a segment the callers that another member has recorded for its transactions."""
-    for same in other.segments(segment.after, segment.last):
-        own = segment.part(same.last - 1, same.last)
-        if own is not None and is_same_transaction(own[0], same[-1]):
-            known = Callers(segment.callers)
-            known.widen(certain_callers(same.callers, same.last))
-            segment.callers = list(known)
+def is_between(change: HistoryEntry, since: Moment, until: Moment) -> bool:
+    """Whether a change lies within the times of two moments, as far as they are times."""
+    is_early = since.time_ms is not None and change.time_ms < since.time_ms
+    return not is_early and (until.time_ms is None or change.time_ms <= until.time_ms)
 
 
 def time_text(time_ms: float) -> str:

@@ -1,4 +1,4 @@
-"""Reads the changes in a server's timeline in bounded steps, forward or backward."""
+"""Reads the changes in a timeline in bounded steps, forward or backward."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from zkd.base.jute.protocol import Op
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
-from zkd.ops.archive.timeline import Keys
+from zkd.ops.archive.store import Missing
+from zkd.ops.archive.timeline import Keys, Timeline
 from zkd.tree.paths import is_below
 
 LOG_STEP: Final = 20_000
@@ -71,14 +72,40 @@ def parts(timeline: ServerTimeline, after: int, upto: int, keys: Keys = ()) -> I
         if size < SEGMENT_BYTES // 4:
             step = min(LOG_STEP, 2 * step)
         for segment in reversed(window):
-            for end in range(len(segment), 0, -DECODE_STEP):
-                low = segment.after
-                if end > DECODE_STEP:
-                    low = zxid_of(segment[end - DECODE_STEP - 1])
-                part = segment.part(low, zxid_of(segment[end - 1]))
-                assert part is not None
-                yield part
+            yield from split_backwards(segment)
         upto = begin
+
+
+def split_backwards(segment: Segment) -> Iterator[Segment]:
+    """Yield a segment in parts of DECODE_STEP transactions, the newest part first."""
+    for end in range(len(segment), 0, -DECODE_STEP):
+        low = zxid_of(segment[end - DECODE_STEP - 1]) if end > DECODE_STEP else segment.after
+        part = segment.part(low, zxid_of(segment[end - 1]))
+        assert part is not None
+        yield part
+
+
+def segments_backwards(timeline: Timeline, after: int, upto: int, keys: Keys) -> Iterator[Segment]:
+    """Yield what `Timeline.segments` does, the newest segment first. Unlike `parts`, this reads any
+    timeline, and continues below a gap."""
+    for file, begin, end in reversed(timeline.covering(after, upto)):
+        yield from _logged_backwards(timeline, end, upto)
+        try:
+            if (segment := timeline.filed(file, begin, end, keys)) is not None:
+                yield segment
+        except Missing:  # since it was listed, it has expired or was joined with others
+            yield from reversed(list(timeline.segments(begin, end, keys)))
+        upto = begin
+    yield from _logged_backwards(timeline, after, upto)
+
+
+def _logged_backwards(timeline: Timeline, after: int, upto: int) -> Iterator[Segment]:
+    """Yield a server's transactions in a range that no listed file covers, the newest first."""
+    while isinstance(timeline, ServerTimeline) and upto > after:
+        for part in parts(timeline, after, upto):
+            yield part
+            upto = part.after
+        upto = max((span.last for span in timeline.spans() if span.last < upto), default=after)
 
 
 def _window_begin(timeline: ServerTimeline, upto: int, step: int) -> int:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import struct
 import time
 from bisect import bisect_right
@@ -59,6 +60,9 @@ class Segment(Sequence[bytes]):
     behind the other; `lengths`: the bytes of each. `is_filtered`: the transactions have no digests,
     and may have placeholders for values (omitting.py)."""
 
+    is_skipped = False
+    """Whether this is the stand-in that `skipped` returns."""
+
     def __init__(
         self,
         after: int,
@@ -97,7 +101,7 @@ class Segment(Sequence[bytes]):
         and one transaction that changes nothing."""
         nothing = HEADER.pack(0, 0, file.last, file.last_ms, Op.ERROR) + bytes(4)
         segment = cls.of(file.after, [nothing])
-        segment.first_ms = file.first_ms
+        segment.first_ms, segment.is_skipped = file.first_ms, True
         return segment
 
     @property
@@ -158,6 +162,17 @@ class Segment(Sequence[bytes]):
                 index = bisect_right(self._offsets, at) - 1
                 indexes.add(index)
                 at = self.content.find(needle, self._offsets[index + 1])
+        return map(self.__getitem__, sorted(indexes))
+
+    def matching(self, *patterns: re.Pattern[bytes]) -> Iterator[bytes]:
+        """Yield, in order, the transactions in which a match of one of the patterns begins."""
+        indexes: set[int] = set()
+        for pattern in patterns:
+            match = pattern.search(self.content)
+            while match is not None:
+                index = bisect_right(self._offsets, match.start()) - 1
+                indexes.add(index)
+                match = pattern.search(self.content, self._offsets[index + 1])
         return map(self.__getitem__, sorted(indexes))
 
     # -- as a file -----------------------------------------------------------------------------

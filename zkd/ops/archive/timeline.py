@@ -168,12 +168,7 @@ class Timeline:
             if file.after >= upto or after >= upto:
                 return
             try:
-                segment: Segment | None = None
-                # A server fills a gap from its log, which may add keys for this file.
-                if after == file.after and file.last <= upto and self._lacks(file, keys):
-                    segment = Segment.skipped(file)
-                elif file.last > after:
-                    segment = self.read(file).part(after, upto)
+                segment = self.filed(file, after, upto, keys)
             except Missing:  # since it was listed, it has expired or was joined with others
                 self.list_again(self.store.names())
                 if file in self.files:
@@ -184,7 +179,26 @@ class Timeline:
                 after = segment.last
                 yield segment
 
-    def _lacks(self, file: SegmentFile, keys: Keys) -> bool:
+    def covering(self, after: int, upto: int) -> list[tuple[SegmentFile, int, int]]:
+        """The files from which `segments` takes the transactions above `after` up to `upto`, each
+        with the `after` and the `upto` of its part."""
+        parts = []
+        for file in sorted(self.files, key=lambda file: (file.after, -file.last)):
+            if (begin := max(after, file.after)) < (end := min(upto, file.last)):
+                parts.append((file, begin, end))
+                after = end
+        return parts
+
+    def filed(self, file: SegmentFile, after: int, upto: int, keys: Keys) -> Segment | None:
+        """A file's transactions above `after` up to `upto`, or `Segment.skipped`. Raises
+        Missing."""
+        # A server fills a gap from its log, which may add keys for this file.
+        if after == file.after and file.last <= upto and self.lacks(file, keys):
+            return Segment.skipped(file)
+        return self.read(file).part(after, upto) if file.last > after else None
+
+    def lacks(self, file: SegmentFile, keys: Keys) -> bool:
+        """Whether a file's filter shows that it has none of `keys`."""
         if not 0 < len(keys) <= KEYS_MAX or not isinstance(self.store, FolderStore):
             return False
         with self.store.open(file.name) as stream:

@@ -11,7 +11,10 @@ import pytest
 from tests.harness.errors import raises
 from tests.unit.ops.archive.machines import EMPTY, Clock, Machine, named, restored
 from zkd.ops.apache.exporting import export
-from zkd.ops.archive import recording
+from zkd.ops.archive import recording, server
+from zkd.ops.archive.changes import Wanted
+from zkd.ops.archive.history import ArchiveHistory
+from zkd.ops.archive.latest import last_changes
 from zkd.ops.archive.segment import zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local import processes
@@ -95,6 +98,18 @@ def test_the_history_and_observers_get_all_other_transactions(machine: Machine, 
             lost = set(range(1, LAST + 1)).difference(zxids)
             assert lost == DAMAGE[kind][1] if kind != "page" else 200 in lost and len(lost) < 100
             recording.seal(timeline, recording.origin_of(machine.config))
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_a_search_from_the_end_continues_below_damage_that_it_finds(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.setattr(server, "SEGMENT_BYTES", 1)  # the opening examines only the first rows
+    machine.flush()
+    damage(machine, kind)
+    with closing(ServerTimeline(machine.data, machine.data)) as timeline:
+        found = last_changes(ArchiveHistory([timeline], ""), Wanted("/", recursive=True), LAST)
+    assert [change.zxid for change in found] == observed(machine)
 
 
 @pytest.mark.parametrize("kind", DAMAGE)
