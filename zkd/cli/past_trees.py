@@ -5,10 +5,11 @@ from __future__ import annotations
 import difflib
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import click
 
@@ -19,30 +20,32 @@ from zkd.base.system.termination import unwound_on_sigterm
 from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.cli.znodes import data_text, difference_line, print_differences_json, print_node
-from zkd.ops.archive.history import Moment, Point
+from zkd.ops.archive.history import Moment
 from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.client.target import Target
-from zkd.ops.client.trees import past_tree, subtree_nodes
+from zkd.ops.client.trees import past_tree, past_trees, subtree_nodes
 from zkd.ops.diagnosis.changed_words import changed_words
-from zkd.ops.diagnosis.znodes import DiffCounts, differences
-from zkd.plugins.api import SnapshotNode
+from zkd.ops.diagnosis.tree_files import differences_of_files
+from zkd.ops.diagnosis.znodes import DiffCounts
+from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.named import node_at
-from zkd.storage.treefile.reader import TreeReader
 
-REPORT_ZNODES: Final = 10_000
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""
 LONG_LINE: Final = 120
 """Lines with more characters are compared word by word."""
+_Trees = TypeVar("_Trees")
 
 
 @contextmanager
-def _tree_at(point: Point, below: str, *, quiet: bool) -> Iterator[TreeReader]:
-    """Open a past tree with a progress bar, which ends before the output begins."""
+def _with_bar(
+    opening: Callable[[Progress], AbstractContextManager[_Trees]], *, quiet: bool
+) -> Iterator[_Trees]:
+    """Open past trees with a progress bar, which ends before the output begins."""
     with ExitStack() as stack:
         with bar(quiet) as progress:
-            reader = stack.enter_context(past_tree(point, below, progress))
-        yield reader
+            trees = stack.enter_context(opening(progress))
+        yield trees
 
 
 @click.command()
@@ -77,7 +80,7 @@ def show(
         raise click.UsageError("--raw prints the data of one znode: omit -R and --json")
     with target.history(from_backup=from_backup) as source:
         point = source.find(at or before or Moment(), timeline)
-        with _tree_at(point, path, quiet=as_json) as reader:
+        with _with_bar(partial(past_tree, point, path), quiet=as_json) as reader:
             if reader.node(path) is None:
                 raise no_such_znode(path, point.zxid)
             for node in islice(subtree_nodes(reader, path), None if recursive else 1):
@@ -121,21 +124,16 @@ def diff(
 
     Exit status: 0 if the znodes are equal, 1 if they differ, 2 on error.
     """
-    counts = DiffCounts()
     with target.history(from_backup=from_backup) as source:
-        points = [source.find(moment, timeline) for moment in (a, b)]
-        with (
-            _tree_at(points[0], path, quiet=as_json) as first,
-            _tree_at(points[1], path, quiet=as_json) as second,
-            bar(as_json) as progress,
-        ):
+        points = source.find(a, timeline), source.find(b, timeline)
+        with _with_bar(partial(past_trees, points, path), quiet=as_json) as (first, second):
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is a znode path, and CONFIG comes after it: zkd diff A B / CONFIG"
                 raise OperatorError(
                     "this znode did not exist at either point in time", path, mend, code="no_node"
                 )
-            old_nodes = _reported_nodes(first, path, progress)
-            changes = differences(old_nodes, subtree_nodes(second, path), counts)
+            counts = DiffCounts()
+            changes = differences_of_files(first, second, path, counts)
             if as_json:
                 where = Path(source.where)
                 trees = {"a": (where, first.zxid), "b": (where, second.zxid)}
@@ -153,16 +151,6 @@ def diff(
                 )
     if counts.differ:
         raise SystemExit(1)
-
-
-def _reported_nodes(
-    tree: TreeReader, path: str, progress: Callable[[str, int, int], None]
-) -> Iterator[SnapshotNode]:
-    """Yield the znodes of a subtree, and report the progress if there are many."""
-    for done, node in enumerate(subtree_nodes(tree, path), 1):
-        if done % REPORT_ZNODES == 0:
-            progress("znodes", done, tree.node_count if path == "/" else 0)
-        yield node
 
 
 def data_lines(old: bytes | None, new: bytes | None) -> list[str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import shutil
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -18,6 +20,7 @@ from zkd.ops.archive.changes import SubtreeSelector, needs_whole_tree
 from zkd.ops.archive.excerpt import write_excerpt
 from zkd.ops.archive.history import Point
 from zkd.ops.archive.omitted_files import insert_placeholders
+from zkd.ops.archive.overwritten import without_overwritten
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.timeline import Timeline
@@ -68,6 +71,29 @@ def tree_at(
             yield reader
 
 
+@contextmanager
+def trees_at(
+    points: tuple[Point, Point], settings: TreeSettings, below: str, progress: Progress
+) -> Iterator[tuple[TreeReader, TreeReader]]:
+    """Open the partial trees of two points, as `tree_at` does. One replay makes both if it can."""
+    earlier, later = sorted(points, key=lambda point: point.zxid)
+    with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
+        write = functools.partial(write_tree_at, settings=settings, below=below, progress=progress)
+        early = Path(scratch, "earlier", _file_name(earlier.zxid))
+        early.parent.mkdir()
+        stop = (earlier.zxid, early) if earlier.timeline is later.timeline else None
+        late = write(later.timeline, later.zxid, Path(scratch), partial=True, stop=stop)
+        if not early.exists():
+            write(earlier.timeline, earlier.zxid, early.parent, partial=True)
+        paths = (early, late) if earlier is points[0] else (late, early)
+        with closing(TreeReader(paths[0])) as first, closing(TreeReader(paths[1])) as second:
+            yield first, second
+
+
+def _file_name(zxid: int) -> str:
+    return f"snapshot.{zxid:x}.zkd"
+
+
 def no_such_znode(path: str, zxid: int) -> OperatorError:
     """The error for a znode that did not exist at a moment."""
     mend = f"`zkd history {path}` shows when it was created and deleted"
@@ -85,6 +111,7 @@ def write_tree_at(
     partial: bool = False,
     keeps_rest: bool = False,
     flush_bytes: int = FLUSH_BYTES,
+    stop: tuple[int, Path] | None = None,
 ) -> Path:
     """Write the tree at `zxid` into `folder` as a zkd snapshot, and return the file's path.
 
@@ -92,8 +119,9 @@ def write_tree_at(
     with omitted values is refused unless `partial` is set. A partial tree has placeholders, so no
     server may get the file. Raises OperatorError, and leaves no file then.
     With `keeps_rest`, the file also has the other znodes of the snapshot that the replay begins at.
+    `stop` is an earlier zxid, and a file that gets its tree if the replay passes it.
     """
-    path = folder / f"snapshot.{zxid:x}.zkd"
+    path = folder / _file_name(zxid)
     lacks_values = False
 
     def note(lacking: bool) -> None:
@@ -122,15 +150,24 @@ def write_tree_at(
             SubtreeSelector(below, _owners(path, below)) if certain and not is_whole else None
         )
         keys = selector.keys if selector and partial else ()
-        segments = _counted(timeline.unbroken(base, zxid, keys), zxid, progress)
-        agrees = _replay(path, bodies(segments, selector), zxid, settings, flush_bytes)
-        if not agrees and selector is None and not lacks_values:
-            raise Damaged(
-                f"the tree at 0x{base:x} and the transactions after it do not match the server's "
-                f"digest at 0x{zxid:x}",
-                timeline.store.where,
-                code="digest_mismatch",
-            )
+        stops = [stop] if stop is not None and stop[0] >= base else []
+        after = base
+        for upto, copy in [*stops, (zxid, None)]:
+            segments = _counted(timeline.unbroken(after, upto, keys), base, zxid, progress)
+            needed = bodies(segments, selector)
+            if partial:
+                needed = without_overwritten(needed, keeps_digest=selector is None)
+            agrees = _replay(path, needed, upto, settings, flush_bytes)
+            if not agrees and selector is None and not lacks_values:
+                raise Damaged(
+                    f"the tree at 0x{base:x} and the transactions after it do not match the "
+                    f"server's digest at 0x{upto:x}",
+                    timeline.store.where,
+                    code="digest_mismatch",
+                )
+            if copy is not None:
+                shutil.copyfile(path, copy)
+            after = upto
     except BaseException as error:
         cause = _damage_behind(error, path)
         remove_tree(path)
@@ -205,11 +242,12 @@ def _write_base(timeline: Timeline, zxid: int, path: Path, top: str | None) -> t
 
 
 def _counted(
-    segments: Iterable[Segment], zxid: int, progress: Progress | None
+    segments: Iterable[Segment], base: int, zxid: int, progress: Progress | None
 ) -> Iterator[Segment]:
     done = 0
     for segment in segments:
         yield segment
+        done = done or count_between(base, segment.after)
         done += max(len(segment), count_between(segment.after, segment.last))
         if progress is not None:
             progress("transactions", done, done + count_between(segment.last, zxid))

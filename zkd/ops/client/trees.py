@@ -15,7 +15,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.ops.archive.history import Point
 from zkd.ops.archive.packing import Damaged
-from zkd.ops.archive.replay import tree_at
+from zkd.ops.archive.replay import tree_at, trees_at
 from zkd.ops.client.target import Target
 from zkd.ops.local.server_files import is_configuration
 from zkd.ops.snapshots.reading import opened_snapshot
@@ -55,6 +55,18 @@ def past_tree(point: Point, below: str, progress: Progress) -> Iterator[TreeRead
             yield reader
     except (apsw.CorruptError, UnicodeDecodeError) as error:
         raise Damaged(f"the tree is damaged: {error}", point.timeline.store.where) from error
+
+
+@contextmanager
+def past_trees(
+    points: tuple[Point, Point], below: str, progress: Progress
+) -> Iterator[tuple[TreeReader, TreeReader]]:
+    """Open the trees at two points of a history, as `past_tree` does."""
+    try:
+        with trees_at(points, TreeSettings(), below, progress) as readers:
+            yield readers
+    except (apsw.CorruptError, UnicodeDecodeError) as error:
+        raise Damaged(f"the tree is damaged: {error}", points[0].timeline.store.where) from error
 
 
 def subtree_nodes(reader: TreeReader, path: str) -> Iterator[SnapshotNode]:
