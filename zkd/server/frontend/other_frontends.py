@@ -54,6 +54,13 @@ class OtherFrontEnds:
         """Call `then` as soon as every zxid that is now on the board is applied."""
         self.wait_for(self._applied.highest(), then)
 
+    def when_current(self, then: Callable[[], None]) -> None:
+        """Call `then` now, or as soon as this front-end has caught up with the others."""
+        if self._exist and self._applied.highest() > self._applied.zxid:
+            self.wait_for_all(then)
+        else:
+            then()
+
     def wake(self) -> None:
         """Call the callbacks of `wait_for` whose zxids are applied by now."""
         if not self._waiting:

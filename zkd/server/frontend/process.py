@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import uvloop
@@ -14,6 +15,7 @@ from zkd.base.bus import messages
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import GONE, HOLD, NO_GRANT, decode
 from zkd.base.bus.open_queries import OpenQueries
+from zkd.base.bus.queries import unpack
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import ZXID
 from zkd.base.system.cgroup import ControlGroup
@@ -38,7 +40,7 @@ from zkd.server.frontend.ports.listener import BackgroundTasks, Listener
 from zkd.server.frontend.reading.long_reads import LongReads
 from zkd.server.frontend.reading.reads import Reads
 from zkd.server.frontend.replica.replica import Replica
-from zkd.server.frontend.reporting.console import ConsoleQueries
+from zkd.server.frontend.reporting.console import NEED_TREE, ConsoleQueries
 from zkd.server.frontend.reporting.queries import QueryHandler
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.serving.commits import APPLY_S, Commits
@@ -293,7 +295,7 @@ class FrontEndProcess:
             messages.RecalledMessage: self.handshakes.take_recalled,
             messages.CountsMessage: lambda m: self.admission.set_counts_of(m.name, m.counts),
             messages.TenantsMessage: lambda m: self.tenants.take_reports(m.name, m.reports),
-            messages.QueryMessage: lambda query: self.bus.answer(query, self.queries.reply),
+            messages.QueryMessage: self._on_query,
             messages.ReplyMessage: self.open_queries.take_reply,
         }
 
@@ -320,6 +322,15 @@ class FrontEndProcess:
         kept open through an election await the next role."""
         if not (self._is_handling or self.from_peer.applying or self.resumption.kept):
             self.take_messages()
+
+    def _on_query(self, message: messages.QueryMessage) -> None:
+        """Like a client, the console reads no tree that is older than a reply of this server. It
+        would otherwise judge by an ACL that was already replaced."""
+        answer = partial(self.bus.answer, message, self.queries.reply)
+        if self.replica.started and isinstance(unpack(message.form), NEED_TREE):
+            self.other_frontends.when_current(answer)
+        else:
+            answer()
 
     def _on_durable(self, message: messages.DurableMessage) -> None:
         if self.from_peer.take_durable(message):

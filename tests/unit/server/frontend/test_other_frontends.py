@@ -7,11 +7,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from one_process import InOneProcess
+from one_process import PEER_LAUNCH, InOneProcess
 
 from tests.harness import wire
+from tests.harness.waiting import until
 from zkd.base.bus import messages as bus
 from zkd.base.bus.bus import Bus
+from zkd.base.bus.queries import Znodes, pack
 from zkd.server.frontend.connections import states
 
 Begin = Callable[..., InOneProcess]
@@ -33,6 +35,17 @@ def test_a_read_waits_for_what_another_front_end_has_applied(front: InOneProcess
     front.peer.work()
     assert reader.state == states.OPEN
     assert [reply[:3] for reply in reader.replies()] == [(1, 1, 0)]
+
+
+def test_the_console_waits_for_what_another_front_end_has_applied(front: InOneProcess) -> None:
+    front.client().request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
+    requests = front.peer.requests()
+    front.frontend.child.board.view[1] = front.peer.zxid + 1
+    query = bus.QueryMessage(7, pack(Znodes(["/a"], 0)), ("peer", PEER_LAUNCH))
+    front.frontend.handlers[bus.QueryMessage](query)
+    front.peer.work(requests)
+    (reply,) = until(lambda: [m for m in front.peer.received() if isinstance(m, bus.ReplyMessage)])
+    assert list(reply[-1]["value"]) == ["/a"]
 
 
 def test_a_client_that_was_at_another_front_end_waits_for_its_last_zxid(
