@@ -24,8 +24,11 @@ from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Outcome, Plan, Preview,
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import Remains
 
-LINES_SHOWN: Final = 5
-"""The limit of each list, so that an undo fits on a screen. --plan and --json have none."""
+LINES_SHOWN: Final = 10
+FEW_LINES: Final = 3
+REMAINS_SHOWN: Final = 6
+"""The limits of the steps, of the warnings and of the differences, with which an undo fits on a
+screen. --plan and --json have none."""
 EFFECTS: Final = {
     "sessions_expire": "all sessions expire, and their ephemeral znodes are deleted",
     "rejected_by_members": "the other members reject this member, unless they are empty or are "
@@ -82,14 +85,14 @@ def print_plan(
         options.print_json_with_list(head, "plan", steps)
         return
     print_some((f"{verb} {printable(path)}" for verb, path in plan.steps()), limit)
-    print_some(_warnings(plan, request), limit)
+    print_some(_warnings(plan, request), limit and FEW_LINES)
     for effect in filter(effects.get, effects):
         print(f"warning: {EFFECTS[effect]}")
     what = "the missing znodes from the state" if request.only_missing else "the state"
     what = f"undo action {action}" if action else f"restore {what} at {past}"
     _print_summary(f"plan to {what}", past, plan.counts)
     if with_remains:
-        print_remains("would still be different:", plan.remains, limit)
+        print_remains("would still be different:", plan.remains, whole=limit is None)
     if refusal is not None:
         terminal.tell(f"warning: this restore would currently be refused: {refusal}")
 
@@ -149,7 +152,7 @@ def carry_out(
         )
         head = f"undid action {action}" if action else f"restored {what} at {past}"
         _print_summary(head, past, outcome.counts)
-        print_remains("still different:", outcome.remains, LINES_SHOWN if request.is_undo else None)
+        print_remains("still different:", outcome.remains, whole=not request.is_undo)
     if job.plan.omitted:
         terminal.tell(
             f"warning: skipped {plural(len(job.plan.omitted), 'znode')} with omitted values "
@@ -175,10 +178,12 @@ def print_some(
         print(f"{indent}... and {rest} more ({more})")
 
 
-def print_remains(head: str, remains: Remains, limit: int | None) -> None:
+def print_remains(head: str, remains: Remains, *, whole: bool) -> None:
     if remains:
         print(head)
-    print_some(remains.lines(whole=limit is None), limit and limit + 1, "    ", "--json has all")
+    print_some(
+        remains.lines(whole=whole), None if whole else REMAINS_SHOWN, "    ", "--json has all"
+    )
 
 
 def _warnings(plan: Plan, request: Request) -> Iterator[str]:

@@ -18,7 +18,7 @@ from zkd.base.escape import printable
 from zkd.base.units import plural
 from zkd.cli import options, restore_live, undo_text
 from zkd.cli.progress import bar
-from zkd.cli.restore_live import LINES_SHOWN, warn
+from zkd.cli.restore_live import FEW_LINES, LINES_SHOWN, warn
 from zkd.ops.archive.history import Moment
 from zkd.ops.local.processes import folder_of_server
 from zkd.ops.restore import aftermath, finding, live, naming, reverting, undoing
@@ -36,7 +36,7 @@ from zkd.storage.treefile.named import node_at
 KEEP_NEWER: Final = "newer"
 TAKE_OLDER: Final = "older"
 _EACH: Final = "each"
-WARNINGS_SHOWN: Final = 3
+WARNINGS_SHOWN: Final = 2
 PATHS_ADVISED: Final = 3
 """A command that takes the older states of more znodes names their authors instead."""
 
@@ -107,7 +107,7 @@ class ActionUndo:
                 action = proposal.action or self._pick(proposal)
             while action is not None:
                 try:
-                    self._left_out = naming.left_out(history, action, upto)
+                    self._left_out = naming.left_out(history, action, upto, near=path)
                     action = self._undo(history, action, proposal)
                 except _NothingToUndo:
                     what = f"{action} has left no difference"
@@ -257,8 +257,7 @@ class ActionUndo:
             zxids = dict.fromkeys(("first_zxid", "last_zxid"), hex(plan.seen))
             options.print_json(report | zxids | {"undo": None, **fields})
         else:
-            limit = None if self.plan else LINES_SHOWN
-            restore_live.print_remains("still different:", plan.remains, limit)
+            restore_live.print_remains("still different:", plan.remains, whole=self.plan)
             self._advise_older(action, merge)
 
     def _introduce(
@@ -305,9 +304,14 @@ class ActionUndo:
             now, wanted = (node_at(tree, action.path) for tree in (merge.now, merge.wanted))
             undo_text.print_values(now and now.data, wanted and wanted.data, whole=self.plan)
         undo_text.print_conflicts(merge, whole=self.plan)
-        limit, is_last = None if self.plan else LINES_SHOWN, self.plan or not self.yes
+        limit = FEW_LINES if merge.conflicts or self._offered else LINES_SHOWN
+        is_last = self.plan or not self.yes
         restore_live.print_plan(
-            preview, False, limit=limit, action=action.name, with_remains=is_last
+            preview,
+            False,
+            limit=None if self.plan else limit,
+            action=action.name,
+            with_remains=is_last,
         )
 
     def _ask_for_older(self, merge: Merge, undecided: Sequence[Conflict]) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from itertools import count, groupby
@@ -20,7 +21,7 @@ from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import time_text
 from zkd.ops.client.text import data_object
 from zkd.ops.reasons import reason_fields
-from zkd.ops.restore.actions import Action
+from zkd.ops.restore.actions import REPEAT_MS, Action
 from zkd.ops.restore.finding import FoundActions
 from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.merging import State
@@ -34,8 +35,8 @@ from zkd.tree.stat import MTIME
 
 CHARACTERS_SHOWN: Final = 400
 """The limit of one line of a value above a question. --plan has none."""
-VALUE_LINES: Final = 12
-AUTHORS_SHOWN: Final = 3
+VALUE_LINES: Final = 10
+AUTHORS_SHOWN: Final = 2
 CONFLICTS_SHOWN: Final = 3
 """With these limits, an undo prints at most 40 lines. --plan has none."""
 CONFLICTS_WITH_STATES: Final = 100
@@ -77,15 +78,19 @@ def print_actions(path: str, found: FoundActions) -> None:
     terminal.say(f"recent actions at and below {path}:")
     groups = groupby(found.actions, lambda action: action.group)
     numbers = count(1)
-    for (_, is_routine), group in groups:
+    for (author, is_routine), group in groups:
         actions = list(group)
         clients = _clients([run.newest for action in actions for run in action.runs])
-        print(f"{'routine writes ' * is_routine}by {printable(clients)}:")
+        own = [*actions, *(one for one in found.unlisted if one.group == actions[0].group)]
+        since_ms = actions[0].oldest.time_ms - REPEAT_MS
+        firsts = [a.oldest.zxid for a in own if a.is_notable and a.newest.time_ms >= since_ms]
+        every = f" --by {shlex.quote(author)} --since {min(firsts):#x}" if firsts[1:] else ""
+        print(printable(f"{'routine writes ' * is_routine}by {clients}:{every}"))
         for action in actions:
             where = f"{'at' if action.size == 1 else 'in'} {action.path}"
             what = f"{time_text(action.oldest.time_ms)} {action.summary} {where}{_note(action)}"
             print(f"{next(numbers):3}. {printable(what)}: --action {action.name}")
-    missing = [plural(found.unlisted, "further action")] * bool(found.unlisted)
+    missing = [plural(len(found.unlisted), "further action")] * bool(found.unlisted)
     if found.since_ms is not None:
         missing.append(f"actions before {time_text(found.since_ms)}")
     if missing:

@@ -138,6 +138,18 @@ def test_a_loop_is_one_action_above_the_routine_writes(server, undo, run_zkd, us
     assert "(undone by " in undo(top)[1]
 
 
+def test_a_slow_mistake_is_offered_whole(server, app, undo, run_zkd, monkeypatch):
+    paths, release = configs(app, "/slow", 6), login(server, "release")
+    for blanked, deleted in zip(paths[::2], paths[1::2], strict=True):
+        zxid = release.set(blanked, b"").mzxid
+        release.delete(deleted)
+    monkeypatch.setattr("zkd.ops.restore.actions.PAUSE_MS", -1)  # each pause is too long
+    (whole,) = re.findall(r"(?m)^by digest:release .*: (--by .*)", undo("/slow")[1])
+    text = undo("/slow", "--action", hex(zxid), "--plan")[1]
+    assert_facts(text, "does not undo another action, which deleted 1 znode")
+    assert (undo("/slow", *whole.split(), "--yes")[0], values(app, paths)) == (0, {b"good"})
+
+
 def test_a_lower_path_names_the_rest_of_the_deletion(server, app, undo, run_zkd):
     paths = configs(app, "/part", 4)
     for path in [*paths, *(path.removesuffix("/db") for path in paths), "/part"]:
@@ -269,7 +281,7 @@ def test_conflicts_name_their_authors_and_fit_on_a_screen(server, app, undo, run
     assert max(len(output.splitlines()) for output in outputs) <= 40, outputs
     assert re.findall(r"conflict at (\S+): digest:bob from", text) == paths[:2]
     assert text.count("conflict at") == 2
-    assert_facts(text, "30 conflicts with routine writes by digest:app")
+    assert_facts(text, "30 conflicts with routine writes by digest:app", "kept 30 znodes")
     (advised,) = re.findall(r"instead: zkd (.*)", text)
     assert run_zkd(*shlex.split(advised), "--yes")[0] == 0
     assert (values(app, paths), values(app, states)) == ({b"good"}, {b"up"})

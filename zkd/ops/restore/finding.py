@@ -43,8 +43,9 @@ RUNS_MAX: Final = 100_000
 RUNS_HELD: Final = 5000
 """Beyond this number, a search forgets the routine runs of applications."""
 LISTED: Final = 8
+ABOVE_PLAN: Final = 5
 LARGEST: Final = 3
-"""The list has LISTED actions, so that it fits on a screen above a plan."""
+"""The lengths of the list, alone and above a plan, so that either fits on a screen."""
 PATHS_PROBED: Final = 1000
 
 Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
@@ -54,11 +55,11 @@ Lookup = Callable[[Iterable[str]], list[NamedNode | None]]
 @dataclass(frozen=True, slots=True)
 class FoundActions:
     """Some actions. `since_ms` is the time at which the search has ended; None if it has reached
-    the first transaction of the server. `unlisted` counts the actions that were left out."""
+    the first transaction of the server. `unlisted` were left out, and are no routine."""
 
     actions: list[Action]
     since_ms: int | None
-    unlisted: int = 0
+    unlisted: Sequence[Action] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,10 +179,12 @@ class Finder:
         meant = [*filter(None, [proposal.action]), *proposal.related, *largest[:LARGEST]]
         chosen = {one.name: one for one in (*meant, *sorted(chain(*latest), key=_order))}
         places = {group: place for place, group in enumerate(groups)}
-        actions = sorted(islice(chosen.values(), LISTED), key=_order)
+        actions = sorted(
+            islice(chosen.values(), ABOVE_PLAN if proposal.action else LISTED), key=_order
+        )
         actions.sort(key=lambda action: places.get(action.group, 0))
         names = {action.name for action in actions}
-        unlisted = sum(not (one.is_routine or one.name in names) for one in found.actions)
+        unlisted = [one for one in found.actions if not (one.is_routine or one.name in names)]
         return FoundActions(actions, found.since_ms, unlisted)
 
     @cached_property

@@ -17,10 +17,12 @@ from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, Position, RunPage
 from zkd.ops.restore.selection import EVERYONE, WriteRange, author_of
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.tree.paths import ROOT
+from zkd.tree.paths import ROOT, is_below
 
 REMEMBERED_MS: Final = 86_400_000
 """For this long, a command without an action's name means what its last run has meant."""
+NEAR_MS: Final = 3 * PAUSE_MS
+"""A slow mistake falls into several actions, which are usually not further apart than this."""
 CHANGES_AROUND: Final = 500_000
 """The limit of the search for the rest of an action."""
 
@@ -79,15 +81,19 @@ def of_mark(history: HistoryReader, mark: Mark) -> Action:
     return named(history, mark.path, ranges)
 
 
-def left_out(history: HistoryReader, part: Action, upto: int = 0) -> list[Action]:
+def left_out(
+    history: HistoryReader, part: Action, upto: int = 0, near: str | None = None
+) -> list[Action]:
     """Return the actions of the same author, anywhere in the tree, that have writes beside `part`
-    and overlap it in time. `upto` extends that time to a zxid. The largest action comes first."""
+    and overlap it in time. `upto` extends that time to a zxid. At and below the path `near`, it is
+    enough that an action has destroyed other znodes shortly before or afterward. The largest action
+    comes first."""
     first, last = part.oldest, part.newest
     sessions = {run.newest.header.session for run in part.runs}
     authors = {author_of(run.newest) for run in part.runs}
     timeline, upto = history.timeline, max(last.zxid, min(upto, history.timeline.committed))
     ends = (segment.last_ms for segment in timeline.segments(upto - 1, upto))
-    last_ms, reach_ms = next(ends, last.time_ms), 2 * PAUSE_MS
+    last_ms, reach_ms = next(ends, last.time_ms), NEAR_MS
     while True:
         page = RunPage(Position(MAX_ZXID, {}), math.inf)
         period = first.time_ms - reach_ms, last_ms + reach_ms
@@ -99,10 +105,9 @@ def left_out(history: HistoryReader, part: Action, upto: int = 0) -> list[Action
             if page.count > CHANGES_AROUND:
                 page.give_up(segment.after)
                 break
+        actions = actions_of(page, history.marks(history.zxid_before(period[0])))
         found = [
-            one
-            for one in actions_of(page, history.marks(history.zxid_before(period[0])))
-            if one.oldest.zxid <= upto and one.newest.zxid >= first.zxid
+            one for one in actions if one.oldest.zxid <= upto and one.newest.zxid >= first.zxid
         ]
         is_cut = any(
             min(one.oldest.time_ms - period[0], period[1] - one.newest.time_ms) <= PAUSE_MS
@@ -110,9 +115,14 @@ def left_out(history: HistoryReader, part: Action, upto: int = 0) -> list[Action
             if not one.is_routine
         )
         if not is_cut or reach_ms >= REPEAT_MS:
-            larger = (one for one in found if _changes(one) - _changes(part))
-            return sorted(larger, key=lambda one: -one.size)
+            break
         reach_ms *= 4
+    own, paths = _changes(part), set(part.paths())
+    others = {one.name: one for one in found if not own.issuperset(_changes(one))}
+    for one in actions:
+        if near and one.is_notable and is_below(one.path, near) and paths.isdisjoint(one.paths()):
+            others[one.name] = one
+    return sorted(others.values(), key=lambda one: -one.size)
 
 
 def _changes(action: Action) -> set[tuple[str, int]]:

@@ -25,6 +25,8 @@ _REASONS: Final = {
     CONCURRENT: "a client has written it while this command ran",
 }
 """Why a znode does not get its earlier state."""
+NEWER_NAMED: Final = 3
+"""An author's newer states are only counted beyond this number, as they are probably routine."""
 _Key = TypeVar("_Key")
 
 
@@ -65,11 +67,6 @@ class Remains:
         ephemerals are always grouped by session, and newer states by author."""
         if self.gap is not None:
             yield self.gap
-        by_session = sorted(self.lost, key=lambda lost: (lost.session, lost.path))
-        owners = ((lost.path, (lost.session, lost.address)) for lost in by_session)
-        for (session, address), paths in _grouped(owners):
-            client = printable(f"session {hexadecimal(session)} ({address or 'address unknown'})")
-            yield f"{client} has lost the ephemeral {some_of(paths)}: restart that client"
         gains = ((path, ", ".join(map(str, acl.gains))) for path, acl in self.more_open.items())
         for gained, paths in _grouped(gains, apart=whole):
             verb = "are" if paths[1:] else "is"
@@ -78,12 +75,18 @@ class Remains:
         by_author = _grouped((path, self.authors[path]) for path in newer)
         for author, paths in sorted(by_author, key=lambda group: len(group[1])):
             them = "them" if paths[1:] else "it"
-            yield f"kept {some_of(paths)}: {printable(author)} has written or deleted {them} since"
+            which = some_of(paths) if len(paths) <= NEWER_NAMED else f"{len(paths)} znodes"
+            yield f"kept {which}: {printable(author)} has written or deleted {them} since"
         others = ((path, reason) for path, reason in self.kept.items() if reason != NEWER)
         for reason, paths in _grouped(others, apart=whole):
             yield f"kept {some_of(paths)}: {_REASONS[reason]}"
         for reason, paths in _grouped(((p, CONCURRENT) for p in self.overwritten), apart=whole):
             yield f"overwrote {some_of(paths)}: {_REASONS[reason]}"
+        by_session = sorted(self.lost, key=lambda lost: (lost.session, lost.path))
+        owners = ((lost.path, (lost.session, lost.address)) for lost in by_session)
+        for (session, address), paths in _grouped(owners):
+            client = printable(f"session {hexadecimal(session)} ({address or 'address unknown'})")
+            yield f"{client} has lost the ephemeral {some_of(paths)}: restart that client"
 
     def fields(self, limit: int | None = None) -> dict[str, Any]:
         """The same facts as JSON fields, with at most `limit` items in each list."""
