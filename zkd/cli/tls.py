@@ -47,7 +47,7 @@ def tls() -> None:
     metavar="NAME",
     help="Issue a client certificate; may be repeated.",
 )
-@options.days(default=DAYS)
+@options.days(type=click.IntRange(min=1), default=DAYS)
 @options.as_json()
 def init(
     directory: Path, config: Path | None, members: Sequence[str], clients: Sequence[str], days: int,
@@ -68,9 +68,8 @@ def init(
     if ca_directory.create_ca(directory):
         keep = f"keep {directory / CA_KEY} on a host that does not run a server"
         click.echo(f"created the CA {certificate}; {keep}", err=as_json)
-    ca, written = ca_directory.read_ca(directory), []
-    for name, hosts in [*wanted.items(), *((client, []) for client in clients)]:
-        path = ca_directory.issue(ca, directory, name, hosts, days)
+    named, written = [*wanted.items(), *((client, []) for client in clients)], []
+    for (_, hosts), path in zip(named, ca_directory.issue(directory, named, days), strict=True):
         written.append({"file": str(path), "hosts": hosts})
         if not as_json:
             click.echo(f"wrote {path}" + (f" for {', '.join(hosts)}" if hosts else ""))
@@ -86,17 +85,18 @@ def init(
     "--within", type=options.Duration(bare="d", zero=True), default="60d", show_default=True,
     help="Renew certificates that expire within this time; a bare number means days.",
 )  # fmt: skip
-@options.days(default=DAYS)
+@options.days(type=click.IntRange(min=1), default=DAYS)
 @options.as_json()
 def renew(directory: Path, within: float, days: int, as_json: bool) -> None:
     """Renew certificates that expire soon.
 
     DIRECTORY is a directory created by `zkd tls init` or `zkd ensemble create`. The keys and names
-    do not change.
+    do not change. Each new certificate is verified with the ca.pem beside it. If one fails, no file
+    is replaced.
     """
-    ca, certificates = ca_directory.read_ca(directory), []
-    for path in certificates_in(directory):
-        renewed, left = ca_directory.renew(ca, path, within / _DAY_S, days)
+    certificates = []
+    for one in ca_directory.renew(directory, certificates_in(directory), within / _DAY_S, days):
+        path, renewed, left = one.path, one.is_renewed, one.days_left
         certificates.append({"file": str(path), "renewed": renewed, "days_left": left})
         if not as_json:
             text = f"now valid for {left} days" if renewed else f"valid for {left} more days"

@@ -182,6 +182,29 @@ def test_a_later_run_needs_the_ca_key(run):
     assert contents("main") == before
 
 
+def test_a_later_run_needs_a_valid_ca_with_its_own_key(run, monkeypatch):
+    run("create", "main", "zk1")
+    run("create", "other", "zk1")
+    before = contents("main")
+    with monkeypatch.context() as clock:
+        late = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=4000)
+        clock.setattr("zkd.config.tls.authority.now", lambda: late)
+        assert_error(run("create", "main", "zk2", status=2), "expired", "ca.pem")
+    assert contents("main") == before
+    Path("other/ca.key").replace("main/ca.key")
+    assert_error(run("create", "main", "zk2", status=2), "key_mismatch", "main/ca.key")
+
+
+def test_a_renewal_is_verified_with_the_ca_that_a_member_gets(run, capsys):
+    run("create", "main", "zk1")
+    run("create", "other", "zk1")
+    Path("other/ca.pem").replace("main/zk1/ca.pem")
+    before = contents("main")
+    assert cli.main(["tls", "renew", "main", "--within", "400"]) == 2
+    assert_error(capsys.readouterr().err, "untrusted", "main/zk1/ca.pem")
+    assert contents("main") == before
+
+
 def test_config_check_of_a_member_has_no_empty_place_and_can_be_quiet(run, member, capsys):
     run("install", member, "--start", "no")
     assert cli.main(["config", "check", "etc/zoo.cfg"]) == 0
@@ -224,6 +247,7 @@ def test_a_certificate_from_a_wrong_clock_is_refused_until_it_is_renewed(
     wrong = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
     with monkeypatch.context() as clock:
         clock.setattr("zkd.config.tls.authority.now", lambda: wrong)
+        clock.setattr("zkd.config.tls.ca_directory.dates", lambda *_: [])  # as with an older CA
         assert cli.main(["tls", "renew", "main", "--within", "1000"]) == 0
     assert_error(run("install", member, "--start", "no", status=2), code, "server.pem", "UTC")
     assert contents("etc") == before

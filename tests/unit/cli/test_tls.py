@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import json
 import re
+import shutil
 import stat
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from tests.harness.certificates import Authority, client_context, handshake, set
 from tests.harness.errors import assert_error, assert_facts
 from zkd.base.errors import OperatorError
 from zkd.cli.tls import tls
+from zkd.config.tls.authority import CA_DAYS
 from zkd.config.tls.contexts import Set, server_context
 from zkd.config.tls.examine import TlsFinding, examine
 
@@ -53,10 +55,61 @@ def test_what_is_made_works(tmp_path: Path) -> None:
     handshake(server, other, "127.0.0.1")
 
 
+def refusal(command: str, folder: Path, *arguments: str) -> str:
+    """The code of a command that fails and changes no file."""
+    before = {path: path.read_bytes() for path in folder.iterdir()}
+    error = CliRunner().invoke(tls, [command, str(folder), *arguments]).exception
+    assert isinstance(error, OperatorError)
+    assert {path: path.read_bytes() for path in folder.iterdir()} == before
+    return error.code
+
+
 def test_nothing_is_written_over(tmp_path: Path) -> None:
     run("init", tmp_path, "--client", "app")
-    result = CliRunner().invoke(tls, ["init", str(tmp_path), "--client", "app"])
-    assert isinstance(result.exception, OperatorError)
+    assert refusal("init", tmp_path, "--client", "new", "--client", "app") == "file_exists"
+    assert refusal("init", tmp_path, "--member", "new=zk1", "--client", "new") == "usage"
+    (tmp_path / "ca.key").unlink()
+    assert refusal("init", tmp_path, "--client", "new") == "not_found"
+
+
+@pytest.fixture
+def rotation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Path, Path]:
+    """The directories of a CA that ends in 100 days, and of its successor."""
+    for name, age in (("old", CA_DAYS - 100.5), ("new", 0)):
+        with monkeypatch.context() as clock:
+            then = now() - datetime.timedelta(days=age)
+            clock.setattr("zkd.config.tls.authority.now", lambda then=then: then)
+            run("init", tmp_path / name, "--member", "zk1=zk1", "--client", "app")
+    return tmp_path / "old", tmp_path / "new"
+
+
+def test_the_key_of_another_ca_signs_nothing(rotation: tuple[Path, Path]) -> None:
+    old, new = rotation
+    shutil.copy(old / "ca.key", new)
+    assert refusal("renew", new, "--within", "400") == "key_mismatch"
+    assert refusal("init", new, "--client", "other") == "key_mismatch"
+
+
+def test_a_renewal_moves_to_the_new_ca_but_not_back(rotation: tuple[Path, Path]) -> None:
+    old, new = rotation
+    (old / "ca.pem").write_bytes((old / "ca.pem").read_bytes() + (new / "ca.pem").read_bytes())
+    shutil.copy(new / "zk1.pem", old)
+    assert refusal("renew", old, "--within", "400") == "untrusted"
+    shutil.copy(new / "ca.key", old)
+    run("renew", old, "--within", "400")
+    server = server_context(settings(old / "zk1.pem", new / "ca.pem"), "ssl.")
+    handshake(server, client_context(settings(old / "app.pem", new / "ca.pem"), "ssl."), "zk1")
+
+
+def test_a_certificate_ends_with_its_ca(
+    rotation: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, _ = rotation
+    assert "app.pem is now valid for 100 days" in run("renew", old)
+    late = now() + datetime.timedelta(days=101)
+    monkeypatch.setattr("zkd.config.tls.authority.now", lambda: late)
+    assert refusal("renew", old, "--within", "400") == "expired"
+    assert refusal("init", old, "--client", "other") == "expired"
 
 
 def test_the_hosts_of_a_configuration(tmp_path: Path) -> None:

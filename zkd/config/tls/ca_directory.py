@@ -1,13 +1,18 @@
 """A directory with a CA, and a PEM file with key and certificate for each server and client.
 
-Running servers load replaced files by themselves.
+A command verifies all its new certificates before it writes one, because running servers load
+replaced files by themselves.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from cryptography import x509
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights, textfiles
@@ -15,18 +20,28 @@ from zkd.base.system.files import make_durable, replacing
 from zkd.base.system.ownership import adopt, make_folder
 from zkd.config.tls import authority
 from zkd.config.tls.authority import Identity
-from zkd.config.tls.examine import names_of
+from zkd.config.tls.examine import certificates, dates, has_issued, names_of
 
 CA_CERTIFICATE: Final = "ca.pem"
 CA_KEY: Final = "ca.key"
 
 
+@dataclass(frozen=True, slots=True)
+class Renewal:
+    """The result for one file. `days_left` is limited by the CA's end if it was renewed."""
+
+    path: Path
+    is_renewed: bool
+    days_left: int
+
+
 @rights.private()
 def create_ca(directory: Path) -> bool:
-    """Create the directory and a CA, and return whether the CA was missing."""
+    """Create the directory and a CA, and return whether the CA was missing. A certificate whose key
+    is kept elsewhere is a CA too, and stays."""
     certificate, key = directory / CA_CERTIFICATE, directory / CA_KEY
     make_folder(directory)
-    if key.exists():
+    if key.exists() or certificate.exists():
         return False
     ca = authority.new_authority(authority.subject("zkd CA"), authority.now(), authority.CA_DAYS)
     key.write_bytes(ca.key_pem())
@@ -38,43 +53,108 @@ def create_ca(directory: Path) -> bool:
 
 
 def read_ca(directory: Path) -> Identity:
-    """Return the directory's CA. Raises OperatorError."""
-    if not (directory / CA_KEY).exists():
-        mend = "specify a directory written by `zkd tls init`"
-        raise OperatorError(f"{CA_KEY} does not exist", str(directory), mend, code="not_found")
-    return _read(directory / CA_KEY, directory / CA_CERTIFICATE)
-
-
-def issue(ca: Identity, directory: Path, name: str, hosts: Sequence[str], days: int) -> Path:
-    """Write a new key and certificate; without `hosts` for a client. Raises OperatorError."""
-    path = directory / f"{name}.pem"
-    if path.exists():
-        raise OperatorError(
-            "the file already exists", str(path), "`zkd tls renew` replaces it", code="file_exists"
+    """Return the directory's CA: its key, and the certificate of that key. During a rotation,
+    ca.pem has other CAs too. Raises OperatorError."""
+    key_file, trust_file = directory / CA_KEY, directory / CA_CERTIFICATE
+    if not key_file.exists():
+        mend = (
+            "restore it while you run this command, or specify a directory written by `zkd tls "
+            "init` or `zkd ensemble create`"
         )
-    subject = authority.subject(name)
-    _write(path, authority.issue(ca, subject, hosts, authority.now(), days, serves=bool(hosts)))
-    return path
+        raise OperatorError("the CA's key is missing", str(key_file), mend, code="not_found")
+    key = _read(key_file, trust_file).key
+    own = [one for one in _trusted(trust_file) if one.public_key() == key.public_key()]
+    if not own:
+        mend = f"put the key of that CA there; a new CA has a new {CA_KEY}"
+        what = f"this key does not match {CA_CERTIFICATE}"
+        raise OperatorError(what, str(key_file), mend, code="key_mismatch")
+    return Identity(key, max(own, key=lambda one: one.not_valid_after_utc))
 
 
-def renew(ca: Identity, path: Path, within: float, days: int) -> tuple[bool, int]:
-    """Reissue a certificate that expires `within` this number of days or is not valid yet, with the
-    same key and names. Return whether it was reissued, and its days left. OperatorError."""
-    old, now = _read(path), authority.now()
-    left = (old.certificate.not_valid_after_utc - now).days
-    if left > within and old.certificate.not_valid_before_utc <= now:
-        return False, left
-    hosts = [name for _, name in names_of(old.certificate)]
-    subject, serves = old.certificate.subject, authority.is_for_servers(old.certificate)
-    _write(path, authority.issue(ca, subject, hosts, now, days, key=old.key, serves=serves))
-    return True, days
+def verify(made: Identity, trusted: Sequence[x509.Certificate], where: str) -> Identity:
+    """Return a new certificate if a CA among `trusted` has signed it, and is valid now. Otherwise
+    raise OperatorError. `where`: the file of `trusted`."""
+    issuers = [ca for ca in trusted if has_issued(ca, made.certificate)]
+    if not issuers:
+        what = f"this file lacks the CA of {CA_KEY}, so a new certificate would be rejected"
+        mend = f"append that CA's certificate, or put the right {CA_KEY} in place"
+        raise OperatorError(what, where, mend, code="untrusted")
+    latest = max(issuers, key=lambda ca: ca.not_valid_after_utc)
+    for finding in dates([latest], Path(where), authority.now()):
+        if finding.wrong:
+            mend = "check this machine's clock; if it is correct, create a new CA"
+            raise OperatorError(f"the CA {finding.what}", where, mend, code=finding.code)
+    return made
+
+
+def issue(directory: Path, wanted: Sequence[tuple[str, Sequence[str]]], days: int) -> list[Path]:
+    """Write a new key and certificate for each name with its hosts; without hosts for a client.
+    Return the files. After an OperatorError, none was written."""
+    ca, made = read_ca(directory), {}
+    for name, hosts in wanted:
+        path = directory / f"{name}.pem"
+        if path in made:
+            raise OperatorError("this name is given twice", name, "give it once", code="usage")
+        if path.exists():
+            mend = "`zkd tls renew` replaces it"
+            raise OperatorError("the file already exists", str(path), mend, code="file_exists")
+        subject = authority.subject(name)
+        new = authority.issue(ca, subject, hosts, authority.now(), days, serves=bool(hosts))
+        made[path] = verify(new, [ca.certificate], str(directory / CA_CERTIFICATE))
+    for path, identity in made.items():
+        _write(path, identity)
+    return list(made)
+
+
+def renew(directory: Path, paths: Sequence[Path], within: float, days: int) -> list[Renewal]:
+    """Reissue the certificates that expire `within` this number of days or are not valid yet, with
+    the same keys and names. After an OperatorError, no file was replaced."""
+    ca, now = read_ca(directory), authority.now()
+    results, made = [], {}
+    for path in paths:
+        old = _read(path)
+        left = (old.certificate.not_valid_after_utc - now).days
+        if left <= within or old.certificate.not_valid_before_utc > now:
+            made[path] = _reissued(ca, old, path, days)
+            left = min(days, (ca.certificate.not_valid_after_utc - now).days)
+        results.append(Renewal(path, path in made, left))
+    for path, identity in made.items():
+        _write(path, identity)
+    return results
+
+
+def _reissued(ca: Identity, old: Identity, path: Path, days: int) -> Identity:
+    """Return the successor of the certificate in `path`, verified with the ca.pem that is
+    distributed beside it. It may move to a newer CA, but not back. Raises OperatorError."""
+    present = old.certificate
+    is_later = present.not_valid_before_utc >= ca.certificate.not_valid_before_utc
+    if is_later and not has_issued(ca.certificate, present):
+        what = f"another CA has issued this certificate, after the CA of {CA_KEY} was created"
+        mend = f"copy that CA's {CA_KEY} and {CA_CERTIFICATE} here, or move this file away"
+        raise OperatorError(what, str(path), mend, code="untrusted")
+    hosts, serves = [name for _, name in names_of(present)], authority.is_for_servers(present)
+    now, trust_file = authority.now(), path.with_name(CA_CERTIFICATE)
+    new = authority.issue(ca, present.subject, hosts, now, days, key=old.key, serves=serves)
+    trusted = _trusted(trust_file) if trust_file.exists() else [ca.certificate]
+    return verify(new, trusted, str(trust_file))
 
 
 def _read(*paths: Path) -> Identity:
-    try:
+    with _reading(*paths):
         return authority.read_identity(b"".join(textfiles.pem(one.read_bytes()) for one in paths))
-    except (OSError, ValueError) as e:
-        what = f"cannot read a key and its certificate: {e}"
+
+
+def _trusted(path: Path) -> list[x509.Certificate]:
+    with _reading(path):
+        return certificates(textfiles.pem(path.read_bytes()))
+
+
+@contextmanager
+def _reading(*paths: Path) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, TypeError, ValueError) as e:  # TypeError: the key has a password
+        what = f"cannot read a key or a certificate: {e}"
         raise OperatorError(what, ", ".join(map(str, paths)), "see `zkd tls init`") from None
 
 

@@ -68,7 +68,7 @@ def share_a_ca(one: StoreSettings, other: StoreSettings) -> bool:
             return True
     except (OperatorError, ValueError):
         return one.trust_store_location == other.trust_store_location
-    return any(_has_issued(ca, issued) for ca in ours for issued in theirs)
+    return any(has_issued(ca, issued) for ca in ours for issued in theirs)
 
 
 def anchors(settings: StoreSettings, prefix: str) -> list[x509.Certificate]:
@@ -81,7 +81,8 @@ def _key_id(certificate: x509.Certificate) -> bytes:
     return x509.SubjectKeyIdentifier.from_public_key(certificate.public_key()).digest
 
 
-def _has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
+def has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
+    """Whether a certificate has the name and the signature of this CA."""
     try:
         certificate.verify_directly_issued_by(ca)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):

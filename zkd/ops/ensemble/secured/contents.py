@@ -13,6 +13,7 @@ from zkd.base.sasl import users
 from zkd.config.servers import Membership, ServerLine
 from zkd.config.tls import authority
 from zkd.config.tls.authority import Identity
+from zkd.config.tls.ca_directory import verify
 from zkd.ops.client.addresses import joined
 from zkd.ops.ensemble.secured import names, texts
 
@@ -131,6 +132,7 @@ class EnsembleFiles:
     def _certificate(self, name: str, hosts: Iterable[str] = ()) -> bytes:
         ca, subject = self.secrets.ca, authority.subject(name)
         made = authority.issue(ca, subject, hosts, authority.now(), self.days, serves=bool(hosts))
+        verify(made, [ca.certificate], names.CA_CERTIFICATE)
         return made.key_pem() + made.certificate_pem()
 
 

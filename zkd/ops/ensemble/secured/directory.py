@@ -13,7 +13,7 @@ from zkd.base.errors import OperatorError, system_code
 from zkd.base.sasl import users
 from zkd.base.system.files import make_durable
 from zkd.config import Config, ConfigError, dynamic_files, properties
-from zkd.config.tls import authority
+from zkd.config.tls.ca_directory import read_ca
 from zkd.ops.ensemble.secured import names, texts
 from zkd.ops.ensemble.secured.contents import Files, Secrets
 
@@ -42,23 +42,8 @@ def read_text(path: Path) -> str:
 
 def read_secrets(directory: Path) -> Secrets:
     """The secrets of an existing ensemble. Raises OperatorError."""
-    key = directory / names.CA_KEY
-    if not key.exists():
-        raise OperatorError(
-            "the CA key is missing",
-            str(key),
-            "restore it while you run this command",
-            code="not_found",
-        )
     with reporting(directory):
-        try:
-            ca = authority.read_identity(
-                key.read_bytes() + (directory / names.CA_CERTIFICATE).read_bytes()
-            )
-        except (TypeError, ValueError) as error:
-            raise OperatorError(f"the CA cannot be used: {error}", str(key)) from None
-        if ca.key.public_key() != ca.certificate.public_key():
-            raise OperatorError(f"this key does not match {names.CA_CERTIFICATE}", str(key))
+        ca = read_ca(directory)
         session_key = (directory / names.SESSION_KEY).read_bytes()
     password = read_text(directory / names.OPERATOR_PASSWORD).strip()
     users.read(directory / names.USERS_FILE)
