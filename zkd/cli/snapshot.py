@@ -23,7 +23,8 @@ from zkd.cli.progress import bar
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.client.target import Target
-from zkd.ops.local.processes import committed_of
+from zkd.ops.local.acknowledged import whole_log_warning
+from zkd.ops.local.processes import committed_of, may_be_member
 from zkd.ops.local.purging import KINDS, give_up
 from zkd.ops.local.replaying import passing_damage
 from zkd.ops.snapshots.taking import (
@@ -88,9 +89,8 @@ def snapshot(
             scheduled=scheduled,
             progress=partial(progress, "znodes"),
         )
-    if config.distributed and committed is None and not scheduled:
-        what = f"this member serves no clients: changes after {taken.zxid:#x} may be missing"
-        click.echo(f"zkd: {what}", err=True)
+    if may_be_member(config) and committed is None and not scheduled:
+        click.echo(whole_log_warning(taken.zxid), err=True)
     options.print_result(
         as_json,
         taken.as_object(),

@@ -235,6 +235,13 @@ def open_current(
         raise AssertionError("unreachable")
 
 
+def log_end(log_dir: Path) -> int:
+    """Return the `upto` for a server that cannot say what is committed. A member's mark file lags
+    behind, so only its whole log has every acknowledged write. Raises as `open_current`."""
+    with closing(LogReader(find_log(log_dir))) as log:
+        return log.last()
+
+
 def _intact_upto(log: LogReader, after: int, upto: int) -> int:
     """The last zxid up to which the log is readable, so that damage does not hide the tree."""
     with suppress(LogCorrupt, apsw.CorruptError):

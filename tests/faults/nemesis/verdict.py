@@ -80,7 +80,8 @@ def recorded(
     reached; without it the member may lag. `ordered`: the writes of each session must be in the
     order of their calls, including the sets of abandoned connections."""
     config = configuration.load(None, {"dataDir": str(directory)})
-    return _compared("history", history, top, server_history(config), upto, ordered=ordered)
+    committed = server_history(config, whole_log=False)
+    return _compared("history", history, top, committed, upto, ordered=ordered)
 
 
 def backed_up(

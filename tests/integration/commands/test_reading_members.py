@@ -1,22 +1,35 @@
-"""Commands that read a member's files show what it has acknowledged, or say that they cannot."""
+"""Commands that read a member's files show every write that it has acknowledged."""
 
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
+from tests.integration.conftest import RunZkd
 from zkd.storage.files import MARK_NAME
 
 
-def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
+def test_a_write_that_is_only_in_the_log_is_shown(run_zkd: RunZkd, tmp_path: Path) -> None:
     with Ensemble(1, standaloneEnabled="false", **{"flush.interval": "1h"}) as ensemble:
         (member,) = ensemble.servers.values()
         ensemble.client().create("/acknowledged")
-        exported = zkd_process("subtree", "export", "/", member.data_dir)
-        assert "acknowledged" in exported.stdout
+        data, snapshot, restored = member.data_dir, tmp_path / "crashed.zkd", tmp_path / "restored"
+        assert "acknowledged" in zkd_process("subtree", "export", "/", data).stdout
         ensemble.kill(1)
-        (member.data_dir / MARK_NAME).unlink()
-        dumped = zkd_process("snapshot", "dump", member.data_dir)
-        assert "acknowledged" not in dumped.stdout
-        assert re.search(r"zkd: .*0x[0-9a-f]+", dumped.stderr), "the last zxid that is shown"
+        (data / MARK_NAME).unlink()  # it is not synced, so a power cut loses its last records
+        assert "/acknowledged" not in run_zkd("snapshot", "dump", next(data.glob("tree-*.db")))[1]
+
+        taken = zkd_process("snapshot", data, "--output", snapshot)
+        assert re.search(r"zkd: .*0x[0-9a-f]+.*uncommitted", taken.stderr)
+        assert run_zkd("restore", data, "--at", "now", "--data", restored)[0] == 0
+        for command in (
+            *(("snapshot", "dump", source) for source in (snapshot, data, restored)),
+            ("subtree", "export", "/", data),
+            ("du", "/", data),
+            ("show", "/", data, "-R"),
+            ("history", "/", data, "-R"),
+        ):
+            status, printed = run_zkd(*command)
+            assert (status, "acknowledged" in printed) == (0, True), command

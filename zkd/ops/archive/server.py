@@ -28,6 +28,7 @@ from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.omitted_files import stored_paths
 from zkd.ops.archive.omitting import without_values
 from zkd.ops.archive.packed_tree import packed_tree
+from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Keys, Timeline, ZxidSpan
@@ -43,7 +44,7 @@ from zkd.storage.treefile.verification import PageProgress, quiet
 from zkd.storage.txnlog.damage import LogDamage, first_damage
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 from zkd.storage.txnlog.mark import marked_committed
-from zkd.storage.txnlog.waiting import LOOK_S, wait_for_log
+from zkd.storage.txnlog.waiting import COUNTER, LOOK_S, wait_for_log
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
@@ -297,6 +298,9 @@ class ServerTimeline(Timeline):
             return super().unpack_snapshot(zxid, path)
         snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
         if self.uses_snapshots and snapshot.exists():
+            if not self._has_reached(zxid):
+                what = f"this snapshot ends with 0x{zxid:x}, which the ensemble has not committed"
+                raise Damaged(what, str(snapshot))
             shutil.copyfile(snapshot, path)
             return False
         if self._copy_tree(path, self.name).zxid != zxid:
@@ -307,6 +311,12 @@ class ServerTimeline(Timeline):
                 "try again, or take a snapshot first",
             )
         return True
+
+    def _has_reached(self, zxid: int) -> bool:
+        """Whether the tree has been at `zxid`. The snapshot of a crashed member has its whole log,
+        whose end the next leader may have removed."""
+        is_beginning = not zxid & COUNTER or any(span.first == zxid for span in self.spans())
+        return is_beginning or self.transaction(zxid) is not None
 
     def put_snapshot(
         self,

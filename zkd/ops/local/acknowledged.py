@@ -12,13 +12,13 @@ from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.processes import committed_of, refresh_tree_file
 from zkd.ops.local.replaying import passing_damage
-from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current, require_data
+from zkd.plugins.trees import CACHE_BYTES, CurrentTree, log_end, open_current, require_data
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import find_log
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
-from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
+from zkd.storage.txnlog.log import LogReader, count_between
 from zkd.storage.txnlog.waiting import require_log, wait_for_log
 
 FAR_BEHIND_BYTES: Final = 1 << 20
@@ -59,8 +59,18 @@ def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTre
         member = is_member(reader.db)
     committed = committed_of(config) if member else None
     behind = committed is not None and not wait_for_log(config.data_log_dir, committed)
-    tree = _logged_tree(config, MAX_ZXID if committed is None else committed)
-    if behind or (member and committed is None):
-        why = "log is behind the ensemble" if behind else "server is stopped or not responding"
-        warn(f"zkd: this member's {why}: changes after {tree.zxid:#x} are missing")
+    tree = _logged_tree(config, log_end(config.data_log_dir) if committed is None else committed)
+    if behind:
+        what = "this member's log is behind the ensemble"
+        warn(f"zkd: {what}: changes after {tree.zxid:#x} are missing")
+    elif member and committed is None:
+        warn(whole_log_warning(tree.zxid))
     return tree
+
+
+def whole_log_warning(zxid: int) -> str:
+    """Return the warning for the tree of a member that could not say what is committed."""
+    return (
+        f"zkd: this member is not serving, so its whole log was read, up to {zxid:#x}: the last "
+        "writes may be uncommitted, and the ensemble may have later ones"
+    )

@@ -29,15 +29,16 @@ def backup_history(store: Store) -> ArchiveHistory:
 
 
 @contextmanager
-def server_history(config: Config) -> Iterator[ArchiveHistory]:
+def server_history(config: Config, *, whole_log: bool = True) -> Iterator[ArchiveHistory]:
     """The timelines of a running or stopped server; the last one is a `ServerTimeline` unless the
-    log is lost. No file is made or changed. Raises OperatorError."""
+    log is lost. No file is made or changed. `whole_log`: see `present_timeline`. Raises
+    OperatorError."""
     with leaving_no_trace():
         store = history_store(config)
         if not find_log(config.data_log_dir).exists() and (left := timelines(store)):
             yield ArchiveHistory(left, store.where)
             return
-        with closing(present_timeline(config)) as present:
+        with closing(present_timeline(config, whole_log=whole_log)) as present:
             earlier = [timeline for timeline in timelines(store) if timeline.name != present.name]
             yield ArchiveHistory([*earlier, present], store.where)
 
@@ -47,11 +48,14 @@ def history_store(config: Config) -> FolderStore:
     return FolderStore(config.data_dir / HISTORY_NAME)
 
 
-def present_timeline(config: Config) -> ServerTimeline:
+def present_timeline(config: Config, *, whole_log: bool = True) -> ServerTimeline:
     """Open the timeline of all transactions that a server has acknowledged. For a member that
-    cannot be asked, up to the last 2 s are missing. Raises OperatorError."""
+    cannot be asked, that takes its whole log, whose end may be uncommitted. Without `whole_log`,
+    the timeline ends at the last commit that the member has recorded. Raises OperatorError."""
     timeline = ServerTimeline(
         config.data_dir, config.data_log_dir, committed_of(config), config.history_omit
     )
+    if whole_log and not timeline.is_complete:
+        timeline.committed = timeline.log.last()
     timeline.callers.update(recent_callers(config))
     return timeline

@@ -36,7 +36,15 @@ from zkd.ops.snapshots.by_pages import write_by_pages
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.formats import ZkdFormat
-from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
+from zkd.plugins.trees import (
+    CurrentTree,
+    Progress,
+    log_end,
+    open_current,
+    quiet,
+    reading_tree,
+    require_data,
+)
 from zkd.storage import database, identity
 from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.snapshots.retention import (
@@ -50,7 +58,6 @@ from zkd.storage.space.rule import STEP_MIN, divide
 from zkd.storage.space.shrinking import FreePages
 from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.copying import can_copy_pages
-from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.txnlog.waiting import require_log
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
@@ -102,9 +109,8 @@ def take(
 ) -> Taken:
     """Write a snapshot to `output`, by default into dataDir/snapshots. Raises OperatorError.
 
-    `committed` is the last committed zxid. Without it a standalone server's whole log is read, and
-    a member's as far as its mark file calls it committed. `by_hand` keeps the snapshot longer;
-    `scheduled` purges old ones."""
+    `committed` is the last committed zxid. Without it the whole log is read. `by_hand` keeps the
+    snapshot longer; `scheduled` purges old ones."""
     began = time.monotonic()
     form = _format(config, name)
     if output is not None:
@@ -117,7 +123,7 @@ def take(
             config.data_dir,
             config.data_log_dir,
             tree_settings(config),
-            upto=committed if committed is not None else MAX_ZXID if config.standalone else 0,
+            upto=log_end(config.data_log_dir) if committed is None else committed,
             progress=progress,
         )
         with contextlib.closing(tree):

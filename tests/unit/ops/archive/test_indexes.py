@@ -15,7 +15,7 @@ from tests.harness.data_files import flip
 from tests.harness.errors import raises
 from tests.harness.trees import TXN_DIGEST, encode_txn
 from tests.unit.ops.archive.archives import NAME
-from tests.unit.ops.archive.machines import EMPTY, Machine, history_of, named
+from tests.unit.ops.archive.machines import EMPTY, Machine, history_of, named, names_at
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
 from zkd.base.jute.path_filter import filter_of
@@ -32,6 +32,7 @@ from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.client.trees import past_tree
+from zkd.ops.snapshots.taking import take
 from zkd.storage.treefile.reader import Row, TreeReader, subtree
 from zkd.storage.treefile.schema import put_tree_meta
 from zkd.tree.settings import TreeSettings
@@ -185,6 +186,19 @@ def test_a_snapshot_beside_the_history_needs_the_digest_of_its_transaction(
         past_tree(Point(present, BASE), "/a", lambda *_: None) as tree,
     ):
         assert (tree.node("/rest") is None) == is_own
+
+
+def test_a_snapshot_with_a_write_that_the_leader_has_removed_is_no_base(tmp_path: Path) -> None:
+    machine = Machine(tmp_path / "data", tmp_path / "to", member=True).install(EMPTY, named(1))
+    committed = EMPTY.next(1, epoch=1)
+    machine.reach(committed.next(2))
+    assert take(machine.config, "zkd", None).zxid == committed.zxid + 1
+    with machine._log() as log:
+        log.truncate(committed.zxid)
+    machine.version, later = committed, committed.next(3, epoch=2)
+    machine.reach(later)
+    with closing(ServerTimeline(machine.data, machine.data, later.zxid)) as present:
+        assert names_at(Point(present, later.zxid)) == later.names()
 
 
 def test_the_bits_of_a_stored_filter_never_change() -> None:
