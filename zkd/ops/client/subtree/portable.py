@@ -23,8 +23,8 @@ from zkd.tree.quota import LIMITS_NODE, STATS_NODE, is_quota_node, is_usage, ren
 def refuse_masked(acl: Iterable[ACL], where: str, mend: str) -> None:
     """Raise OperatorError if an ACL has a masked password hash."""
     for entry in acl:
-        if is_masked(entry.id.scheme, entry.id.id):
-            what = f"digest:{printable(entry.id.id)} has a masked hash, which matches no password"
+        if is_masked(entry.id.scheme, id_ := entry.id.id or ""):
+            what = f"digest:{printable(id_)} has a masked hash, which matches no password"
             raise OperatorError(what, printable(where), mend, code="masked_hash")
 
 
