@@ -27,7 +27,7 @@ CA_KEY: Final = "ca.key"
 
 
 @dataclass(frozen=True, slots=True)
-class Renewal:
+class CertificateTerm:
     """The result for one file. `days_left` is limited by the CA's end if it was renewed."""
 
     path: Path
@@ -106,7 +106,9 @@ def issue(directory: Path, wanted: Sequence[tuple[str, Sequence[str]]], days: in
     return list(made)
 
 
-def renew(directory: Path, paths: Sequence[Path], within: float, days: int) -> list[Renewal]:
+def renew(
+    directory: Path, paths: Sequence[Path], within: float, days: int
+) -> list[CertificateTerm]:
     """Reissue the certificates that expire `within` this number of days or are not valid yet, with
     the same keys and names. After an OperatorError, no file was replaced."""
     ca, now = read_ca(directory), authority.now()
@@ -117,7 +119,7 @@ def renew(directory: Path, paths: Sequence[Path], within: float, days: int) -> l
         if left <= within or old.certificate.not_valid_before_utc > now:
             made[path] = _reissued(ca, old, path, days)
             left = min(days, (ca.certificate.not_valid_after_utc - now).days)
-        results.append(Renewal(path, path in made, left))
+        results.append(CertificateTerm(path, path in made, left))
     for path, identity in made.items():
         _write(path, identity)
     return results
