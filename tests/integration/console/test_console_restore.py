@@ -219,7 +219,8 @@ def test_an_action_is_undone_with_its_conflicts_in_the_open(
     )
     conflict = done["conflicts"][0]
     assert [conflict[side]["data"] for side in ("newer", "older")] == ["bmV3", "b2xk"]
-    assert done["kept"] == [{"path": "/incident/a", "reason": "newer"}]
+    kept = {"path": "/incident/a", "reason": "newer", "author": "digest:alice", "routine": True}
+    assert done["kept"] == [kept]
     assert [one["path"] for one in done["more_open"]] == ["/incident/a"]
     (lost,) = done["lost_ephemerals"]
     assert (lost["session"], done["exact"]) == (hex(client.client_id[0]), False)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -46,6 +46,7 @@ UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
 COMPARED_MAX: Final = 10
 """The number of changed znodes whose present data a plan keeps. The other znodes get
 placeholders."""
+ANY_VERSION: Final = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,10 +123,11 @@ class Reducer:
 
     def __init__(
         self, user: User, present: RowSource, past: RowSource, settings: TreeSettings, top: str,
-        *, only_missing: bool, op: str | None = None,
+        *, only_missing: bool, op: str | None = None, overridden: Container[str] = (),
     ) -> None:  # fmt: skip
         """Prepare to reduce a restore of the subtree `top`. `op` is one of UNDOABLE, or None to
-        undo all operations."""
+        undo all operations. The znodes in `overridden` are set or deleted in any version."""
+        self._overridden = overridden
         self._op = op
         self._user = user
         self._present = present
@@ -225,7 +227,7 @@ class Reducer:
     def _delete(self, path: str) -> None:
         node = _node(self._present, path)
         if path not in self._occupied and self._parent_grants(path, Perm.DELETE):
-            body = string(path) + int_(int_at(node.stat, VERSION))
+            body = string(path) + self._version(path, node.stat)
             self._add(Step(DELETE, path), [Write(Op.DELETE, body, path)], node, None)
             return
         self._skip(path, NOT_EMPTY if path in self._occupied else UNWRITABLE)
@@ -245,7 +247,7 @@ class Reducer:
         for part in parts:
             if part[:1] == rewrite.SET_DATA and _value(part) != data:
                 is_allowed, data = self._user.may(acl, Perm.WRITE, path), _value(part)
-                body = string(path) + buffer(data) + int_(int_at(stat, VERSION))
+                body = string(path) + buffer(data) + self._version(path, stat)
                 writes.append(Write(Op.SET_DATA, body, path))
             elif part[:1] == rewrite.SET_ACL and _value(part) != acl:
                 is_allowed, acl = self._user.may(acl, Perm.ADMIN, path), _value(part)
@@ -261,6 +263,9 @@ class Reducer:
             detail = "both" if len(ops) > 1 else "data" if Op.SET_DATA in ops else "acl"
             self._add(Step(CHANGE, path, detail), writes, node, NamedNode(data, stat, acl))
             self._acls[path] = acl
+
+    def _version(self, path: str, stat: bytes) -> bytes:
+        return int_(ANY_VERSION if path in self._overridden else int_at(stat, VERSION))
 
     def _counters(self) -> Iterator[bytes]:
         """Yield a part for each sequence counter that would stay below its past value after the

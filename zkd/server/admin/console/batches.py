@@ -7,9 +7,9 @@ deleted and created again can have the same version.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Final
 
@@ -19,6 +19,7 @@ from zkd.base.jute.protocol import Err, Op
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import writing
 from zkd.ops.local import rewriting
+from zkd.ops.restore.marks import Mark
 from zkd.server.admin.console import write_routes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -42,12 +43,14 @@ def outdated(path: str, verb: str) -> ApiError:
 @dataclass
 class BatchWriter:
     """Sends writes in their order. `seen`: the raw stat, at the time of the plan, of each existing
-    znode that is written. The methods raise ApiError and Denied."""
+    znode that is written. The data of those in `busy` may have changed since then. The methods
+    raise ApiError and Denied."""
 
     call: Call
     session: write_routes.CallerSession
     writes: Sequence[Write]
     seen: Mapping[str, bytes]
+    busy: Container[str] = ()
     done: int = 0
     """The number of finished writes."""
     vanished: int = 0
@@ -84,7 +87,8 @@ class BatchWriter:
             seen = self.seen[path]
             if long_at(node.stat, CZXID) != long_at(seen, CZXID):
                 raise outdated(path, "created")
-            if long_at(node.stat, MZXID) != long_at(seen, MZXID) and path not in self.written:
+            is_compared = path not in self.written and path not in self.busy
+            if is_compared and long_at(node.stat, MZXID) != long_at(seen, MZXID):
                 raise outdated(path, "changed")
         return [write for write in batch if write[0] in present or write[1].type != Op.DELETE]
 
@@ -114,11 +118,17 @@ def writer(
     writes: Sequence[Write],
     seen: Mapping[str, bytes],
     counters: Sequence[bytes] = (),
+    *,
+    busy: Container[str] = (),
+    mark: Mark | None = None,
 ) -> Iterator[BatchWriter]:
     """A writer with its session. An error says how far the work, which `noun` names, has come.
-    `counters`: parts (zkd/tree/rewrite.py) that set sequence counters after the writes."""
+    `counters`: parts (zkd/tree/rewrite.py) that set sequence counters after the writes. `mark`:
+    that of an undo, as it is to be if all writes succeed."""
     with write_routes.CallerSession(call) as session, ExitStack() as stack:
-        own = BatchWriter(call, session, writes, seen)
+        own = BatchWriter(call, session, writes, seen, busy)
+        if mark is not None:
+            stack.enter_context(_marking(call, own, mark))
         if counters:
             stack.enter_context(_setting_counters(call, own, counters))
         try:
@@ -128,6 +138,26 @@ def writer(
                 raise
             text = f"The {noun} stopped after {own.done:,} of {len(writes):,} writes, which remain."
             raise type(error)(error.code, f"{text} {error}") from error
+
+
+@contextmanager
+def _marking(call: Call, own: BatchWriter, mark: Mark) -> Iterator[None]:
+    """Leave a mark before the writes, and one after them. No client request can do that, so there
+    are no marks while Apache ZooKeeper leads."""
+    mark = replace(mark, session=own.session.begin().id)
+
+    def leave(mark: Mark, outcome: str) -> None:
+        try:
+            with closing(rewriting.RestoreSession(call.console.site.runtime_dir())) as trusted:
+                rewriting.write(trusted, mark.parts(), call.config.jute_maxbuffer)
+        except OperatorError as error:
+            if error.code != "unsupported":
+                raise ApiError("unavailable", f"{write_routes.NO_WRITES} {outcome}") from error
+
+    if own.writes:
+        leave(replace(mark, is_finished=False), "Nothing was changed.")
+    yield
+    leave(mark, "The znodes are restored, but the undo may be shown as unfinished.")
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""The routes that read the history of a znode or a subtree.
+"""The routes that read the history of a znode, and the rules for who may read it.
 
 Old data needs READ by the ACL of their time, and by the last ACL of their znode: a secret that was
 closed too late stays closed. Without a role, the first of these ACLs must name the caller. No ACL
@@ -23,10 +23,6 @@ from zkd.ops.archive import scanning
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
-from zkd.ops.restore.actions import Action, actions_of
-from zkd.ops.restore.marks import Marks
-from zkd.ops.restore.reading import HistoryReader
-from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage, is_routine
 from zkd.server.admin.console import acl_edits, past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -37,7 +33,7 @@ from zkd.server.admin.gate import BY_LINK, NAMELESS, UNKNOWN, Denied
 from zkd.storage.treefile.named import NamedNode
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.acl import expand
-from zkd.tree.paths import parent_and_name, upwards
+from zkd.tree.paths import parent_and_name
 
 LIST_WITHIN_S: Final = 2.0
 FIND_WITHIN_S: Final = 5.0
@@ -318,124 +314,3 @@ def committed_including(call: Call, zxid: int) -> int:
     if not 0 <= zxid <= (last := committed(call)):
         raise ApiError("no_history", "This server has not committed this zxid.")
     return last
-
-
-# -- the changes of a subtree ----------------------------------------------------------------------
-# An entry names only znodes that the caller could have found by listing from the requested path,
-# under the rules above. Its counts include all znodes, as getAllChildrenNumber does.
-
-PAGE_WITHIN_S: Final = 2.0
-PAGE_CHANGES: Final = 20_000
-"""A page begins no further entry after this time, or with this many changes."""
-DELETION_WITHIN_S: Final = 7.0
-DELETION_CHANGES: Final = 200_000
-"""The limits of the search for the beginning of a deletion."""
-ACLS_WITHIN_S: Final = 5.0
-NAMES_MAX: Final = 10
-
-
-def subtree_changes(call: Call) -> Json:
-    """A page of the changes of a subtree, grouped, the newest first."""
-    path, limit = call.path(), call.number("limit", 30, 1, 100)
-    if call.text("op") not in ("", DELETE):
-        raise ApiError("bad_request", "`op` must be delete, or be left out.")
-    cursors, cursor = call.console.change_cursors, call.text("cursor")
-    position = cursors.place(cursor) if cursor else Position(MAX_ZXID, {})
-    _, after = allowed(call, path)
-    page = RunPage(position, limit, only_deletions=bool(call.text("op")), follows=_is_followed)
-    with past.opened(call.config, committed(call)) as timeline:
-        marks = _fill(HistoryReader(timeline, call.config), page, path, after, position.upto)
-        earlier = past.earlier_changes(timeline)
-    shows_deleted = sees_deleted(call, path)
-    actions = {run: action for action in actions_of(page, marks) for run in action.runs}
-    entries = [(run, entry) for run in page.runs for entry in run.entries.values()]
-    entries = [(run, entry) for run, entry in entries if run in actions]
-    names, has_gaps = _names(call, path, [pair[1] for pair in entries], shows_deleted=shows_deleted)
-    shown = [(*pair, own) for pair, own in zip(entries, names, strict=True) if own]
-    senders = authors(call, [entry.newest for _, entry, _ in shown])
-    changes = [_fields(entry, own, actions[run]) for run, entry, own in shown]
-    following = page.following()
-    return {
-        "path": path,
-        "next": None if following is None else cursors.add(following),
-        "shows_deleted": shows_deleted,
-        "unknown_acls": has_gaps,
-        "only_named": not call.caller.may_read_open_past(),
-        "earlier_changes": earlier,
-        "changes": [fields | author for fields, author in zip(changes, senders, strict=True)],
-    }
-
-
-def _is_followed(run: Run) -> bool:
-    """Whether a page reads on to the beginning of a run. The steady work of an application, which
-    includes creations, may have no beginning within reach."""
-    return run.is_deletion or not (is_routine([run]) or CREATE in run.ops)
-
-
-def _fill(history: HistoryReader, page: RunPage, path: str, after: int, upto: int) -> Marks:
-    began, lowest = time.monotonic(), upto
-    for changes, part in history.backwards(path, after, upto):
-        page.add(changes, part.first_ms)
-        passed, has_more, lowest = time.monotonic() - began, part.after > after, part.after
-        if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
-            page.give_up(part.after)
-        elif has_more and (passed > PAGE_WITHIN_S or page.count > PAGE_CHANGES):
-            page.close(part.after)
-        if page.is_done:
-            break
-    return history.marks(lowest)
-
-
-def _names(
-    call: Call, top: str, entries: list[RunEntry], *, shows_deleted: bool
-) -> tuple[list[list[str]], bool]:
-    """For each entry, the paths among its first tops that the caller may see; and whether an ACL
-    that was needed for this is unknown."""
-    tops = [entry.tops()[:NAMES_MAX] for entry in entries]
-    if call.caller.may_read_all_past():
-        return tops, False
-    tops = [[path for path in own if path.count("/") <= DEPTH_MAX] for own in tops]
-    places = {place for own in tops for path in own for place in _up_to(top, path)}
-    nodes, deadline = call.console.frontends.znodes(places), time.monotonic() + ACLS_WITHIN_S
-    with past_acls.opened_acls(call.config, committed(call), places, deadline) as acls:
-
-        def may_read(path: str, zxid: int, *, is_changed: bool) -> bool:
-            node = nodes.get(path)
-            if not shows_deleted and (node is None or Stat.from_bytes(node.stat).czxid > zxid):
-                return False
-            then = acls.then(path, zxid, node)
-            may = call.caller.may_read_past if is_changed else call.caller.may_read
-            return may(then, acls.last(path, zxid, then), path=path)
-
-        def may_see(entry: RunEntry, path: str) -> bool:
-            zxid = entry.zxids[path] - (entry.newest.op == DELETE)
-            return all(may_read(at, zxid, is_changed=at == path) for at in _up_to(top, path))
-
-        pairs = zip(entries, tops, strict=True)
-        names = [[path for path in own if may_see(entry, path)] for entry, own in pairs]
-        return names, acls.has_gaps
-
-
-def _up_to(top: str, path: str) -> list[str]:
-    """A path and the paths above it, up to `top`."""
-    return [place for place in upwards(path) if len(place) >= len(top)]
-
-
-def _fields(entry: RunEntry, names: list[str], action: Action) -> Json:
-    newest, oldest = entry.newest, entry.oldest
-    return {
-        "op": newest.op,
-        "path": entry.path(),
-        "paths": names,
-        "tops": len(entry.tops()),
-        "znodes": len(entry.zxids),
-        "count": entry.count,
-        "complete": action.is_complete,
-        "action": action.name,
-        "action_path": action.path,
-        "zxid": hexadecimal(newest.zxid),
-        "time_ms": newest.time_ms,
-        "first_zxid": hexadecimal(oldest.zxid),
-        "first_time_ms": oldest.time_ms,
-        "cause": newest.cause,
-    }

@@ -11,7 +11,7 @@ import shlex
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from typing import Final
 
 from zkd.base import budget
@@ -91,11 +91,15 @@ class Wish:
     def action_name(self) -> str | None:
         return ",".join(map(str, self.action)) or None
 
+    def command(self, *more: str) -> str:
+        """The command that does the same on a server."""
+        what = ["--action", self.action_name] if self.action_name else ["--at", hex(self.zxid)]
+        words = ["zkd", "undo", self.path, *what, *["--only-missing"] * (self.scope == MISSING)]
+        return shlex.join([*words, *more])
+
     def beyond(self, limit: str) -> ApiError:
         """The refusal of a restore that exceeds a limit."""
-        what = ["--action", self.action_name] if self.action_name else ["--at", hex(self.zxid)]
-        words = ["zkd", "undo", self.path, *what]
-        command = shlex.join([*words, *["--only-missing"] * (self.scope == MISSING), "--plan"])
+        command = self.command("--plan")
         also = ", which also restores the children" if self.scope == ZNODE else ""
         also = ", which undoes all kinds of changes" if self.op else also
         return ApiError("too_large", f"This exceeds {limit}. On a server, use `{command}`{also}.")
@@ -104,13 +108,12 @@ class Wish:
 @dataclass(frozen=True, slots=True)
 class Planned:
     """The plan of a restore with its warnings. `time_ms` is the time of the restored state, if the
-    history has its transaction. `of_action` has the further JSON fields of an action's undo."""
+    history has its transaction."""
 
     plan: UserPlan
     time_ms: int | None
     shows_deleted: bool
     warnings: Warnings
-    of_action: Json = field(default_factory=dict)
 
 
 class Limits:

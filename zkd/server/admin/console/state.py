@@ -6,6 +6,7 @@ import secrets
 import threading
 import time
 from collections import Counter, OrderedDict
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, TypeVar
 
@@ -18,7 +19,6 @@ from zkd.server.admin.console import scans, visibility
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import MemberProbes, Reports
-from zkd.server.admin.web.guesses import remember
 from zkd.server.admin.web.handlers import Site
 from zkd.storage.treefile.schema import join
 from zkd.tree.paths import ROOT
@@ -31,6 +31,8 @@ HEAVY: Final = ("long", "restore")
 """The kinds of route that scan the tree or the history. Their threads have a low priority."""
 SUBTREES_MAX: Final = 1000
 SUBTREES_WITHIN_S: Final = 0.5
+SESSION_BYTES: Final = 128
+"""The memory of a session in a `Position`: two integers, and their place in a dict."""
 
 
 class Console:
@@ -44,7 +46,10 @@ class Console:
         self.members = MemberProbes()
         self.reports = Reports(site.runtime_dir, site.views.standing.others)
         self.cursors = Cursors[tuple[str, scans.Place]]()
-        self.change_cursors = Cursors[Position]()
+        self.change_cursors = Cursors[Position](
+            lambda position: len(position.listed) * SESSION_BYTES,
+            budget.CONSOLE_REQUEST.of(site.config.memory_budget),
+        )
         self.subtrees = Cached(self._measure_subtrees)
         self.borders = Cached(self._find_borders)
         at_once = max(1, site.config.memory_budget // budget.SMALL_BUDGET)
@@ -83,7 +88,9 @@ class Cursors(Generic[Place]):
     """The places of the last KEPT_MAX search cursors, for any thread. The caller gets only a random
     token, because a search may stop at a znode that the caller is not allowed to see."""
 
-    def __init__(self) -> None:
+    def __init__(self, size: Callable[[Place], int] = lambda _: 0, bytes_max: int = 0) -> None:
+        """Older places are also dropped while the sum of their `size` exceeds `bytes_max`."""
+        self._size, self._room = size, bytes_max
         self._lock = threading.Lock()
         self._places: OrderedDict[str, Place] = OrderedDict()
 
@@ -91,7 +98,10 @@ class Cursors(Generic[Place]):
         """A new cursor for a place."""
         cursor = secrets.token_urlsafe(12)
         with self._lock:
-            remember(self._places, cursor, place, KEPT_MAX)
+            self._room -= self._size(place)
+            while self._places and (self._room < 0 or len(self._places) >= KEPT_MAX):
+                self._room += self._size(self._places.popitem(last=False)[1])
+            self._places[cursor] = place
         return cursor
 
     def place(self, cursor: str) -> Place:

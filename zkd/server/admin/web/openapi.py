@@ -170,6 +170,12 @@ FIELDS: Final = {
     "action": ("string", "The `action` of an entry of /history/subtree, to undo it."),
     "conflicts": ("string", "The state that the conflicts of an action get: newer or older."),
     "older": ("string", "The paths whose conflicts get the older state, one on each line."),
+    "older_routine": (
+        "string",
+        "The authors whose routine conflicts get the older state, one on each line; `*` for all.",
+    ),
+    "by": ("string", "Lists only the changes of this login, address or session."),
+    "routine": ("string", "`fold` joins the routine actions of each author."),
     "scope": ("string", "What is restored: subtree (the default), missing or znode."),
     "plan": ("string", "The field `plan` of the plan that was shown."),
     "version": ("integer", "The expected version of the znode."),
