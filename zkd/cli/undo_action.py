@@ -207,7 +207,8 @@ class ActionUndo:
                     return None
                 if confirmed.has_writes and not self.yes and (other := self._confirm()):
                     return other
-            job = stack.enter_context(undo.prepared(self._choices))
+            is_confirmed = self.yes or bool(confirmed and confirmed.has_writes)
+            job = stack.enter_context(undo.prepared(self._choices, is_confirmed=is_confirmed))
             if confirmed is None:
                 preview = Preview(job.past, job.request, job.plan, None)
                 self._introduce(action, proposal, preview, job.merge)

@@ -6,7 +6,6 @@ import re
 import shlex
 import signal
 from collections.abc import Iterator
-from itertools import islice
 
 import pytest
 from kazoo.exceptions import InvalidACLError
@@ -16,7 +15,7 @@ import zkd.testing
 from tests.harness.ensemble import Ensemble
 from tests.harness.errors import assert_facts, assert_fails
 from tests.harness.waiting import until
-from tests.integration.backups.undoing import answering_on_terminal, report_of
+from tests.integration.backups.undoing import answering_on_terminal, interrupted_after, report_of
 from zkd.ops.archive.history import Moment
 from zkd.ops.restore import live, naming
 from zkd.testing import Server
@@ -186,24 +185,15 @@ def test_a_znode_that_was_created_and_deleted_since_returns_only_by_choice(serve
     assert values(app, [path]) == {b"good"}
 
 
-def interrupt(monkeypatch, undo, arguments, parts):
-    write = live.rewriting.write
-
-    def some(session, all_parts, limit):
-        if isinstance(all_parts, list):  # a mark
-            return write(session, all_parts, limit)
-        write(session, islice(all_parts, parts), limit)
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setattr(live.rewriting, "write", some)
+def interrupt(undo, arguments, writes):
+    with interrupted_after(writes):
         assert "repeat the command" in undo(*arguments)[1]
 
 
-def test_the_same_command_finishes_an_interrupted_undo(server, app, undo, monkeypatch):
+def test_the_same_command_finishes_an_interrupted_undo(server, app, undo):
     paths = configs(app, "/cut", 4)
     command(server, "ops", lambda client: client.delete("/cut", recursive=True))
-    interrupt(monkeypatch, undo, ("/cut", "--yes"), 4)
+    interrupt(undo, ("/cut", "--yes"), 4)
     assert sorted(app.get_children("/cut")) == ["t0", "t1"]
     app.set("/cut", b"newer")
     app.delete("/cut/t0")
@@ -214,11 +204,68 @@ def test_the_same_command_finishes_an_interrupted_undo(server, app, undo, monkey
     assert "already undone" in writes_nothing(app, lambda: undo("/cut", "--yes"))[1]
 
 
+@pytest.mark.parametrize("newer", [None, b"newer"])
+def test_an_empty_parent_that_is_half_filled_gets_its_acl(server, app, undo, newer):
+    """The application has created the parent again, empty and open."""
+    acl = [make_acl("world", "anyone", read=True, write=True, create=True, delete=True)]
+    top = app.create("/half-", b"good", acl, sequence=True)
+    app.create(f"{top}/old")
+    command(server, "ops", lambda client: client.delete(top, recursive=True))
+    app.create(f"{top}/new", makepath=True)
+    arguments = top, "--by", "digest:ops", "--since", "1d", "--yes"
+    interrupt(undo, arguments, 1)
+    assert (app.get(top)[0], app.get_acls(top)[0]) == (b"good", OPEN_ACL_UNSAFE)
+    if newer:
+        app.set(top, newer)
+    assert report_of(undo(*arguments, "--json"))["kept"] == []
+    assert (app.get(top)[0], app.get_acls(top)[0]) == (newer or b"good", acl)
+
+
+def test_an_ancestor_that_was_returned_and_deleted_stays_away(server, app, undo):
+    (path,) = configs(app, "/above", 1)
+    action = "--action", hex(command(server, "ops", lambda client: client.delete(path))), "--yes"
+    app.delete("/above/t0")
+    interrupt(undo, (path, *action), 1)
+    app.delete("/above/t0")
+    assert report_of(undo(path, *action, "--json"))["kept"] == [{"path": path, "reason": "newer"}]
+    assert not app.exists("/above/t0")
+
+
+def test_a_lost_ephemeral_does_not_bring_a_deleted_ancestor_back(server, app, undo):
+    app.create("/locks/a/lock", ephemeral=True, makepath=True)
+    command(server, "ops", lambda client: client.delete("/locks", recursive=True))
+    interrupt(undo, ("/locks", "--yes"), 1)
+    app.delete("/locks")
+    assert (undo("/locks", "--yes")[0], app.exists("/locks")) == (0, None)
+
+
+def test_an_undo_without_writes_is_done_once_it_is_confirmed(server, app, undo):
+    zxid = command(server, "ops", lambda client: client.create("/idle"))
+    app.create("/idle/child")
+    arguments = "/idle", "--action", hex(zxid)
+    for more in ((), ("--yes",)):
+        assert "undid action" in undo(*arguments, *more)[1]
+    app.delete("/idle/child")
+    assert "already undone" in writes_nothing(app, lambda: undo(*arguments, "--yes"))[1]
+
+
+def test_a_write_after_the_finished_undo_makes_no_new_conflict(server, app, undo):
+    app.create("/anew")
+    for name in ("a", "b"):
+        command(server, "ops", lambda client, name=name: client.create(f"/anew/{name}"))
+    app.delete("/anew/a")
+    arguments = "/anew", "--by", "digest:ops", "--since", "1d", "--yes"
+    assert (undo(*arguments)[0], app.get_children("/anew")) == (0, [])
+    app.create("/anew/a", b"the application's")
+    repeat = writes_nothing(app, lambda: undo(*arguments, "--conflicts", "older"))
+    assert "already undone" in repeat[1]
+
+
 def test_an_age_that_has_passed_the_mistake_still_finishes_it(server, app, undo, monkeypatch):
     paths = configs(app, "/aged", 4)
     loop(server, app, "/aged", paths, "aged")
     arguments = "/aged", "--by", "digest:aged", "--since", "10m", "--yes"
-    interrupt(monkeypatch, undo, arguments, 1)
+    interrupt(undo, arguments, 1)
     by_author, now = naming.by_author, Moment(time_ms=app.set("/aged", b"").mtime)
     monkeypatch.setattr(naming, "by_author", lambda *given: by_author(*given[:3], now, Moment()))
     assert (undo(*arguments)[0], values(app, paths)) == (0, {b"good"})

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
 from typing import Any
 
 import pytest
 
 from tests.harness.commands import on_terminal
+from zkd.ops.local import rewriting
 from zkd.testing import Server
 
 
@@ -33,6 +36,22 @@ def answering_on_terminal(
     status, lines = on_terminal(command, *arguments, "--data", server.data_dir, columns=200)
     assert not waiting, lines
     return status, "\n".join(lines)
+
+
+@contextmanager
+def interrupted_after(writes: int) -> Iterator[None]:
+    """Press Ctrl-C when a command has sent this many writes of its plan, or else all of them."""
+    write = rewriting.write
+
+    def some(session, parts, limit):
+        if isinstance(parts, list):  # a mark
+            return write(session, parts, limit)
+        write(session, islice(parts, writes), limit)
+        raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rewriting, "write", some)
+        yield
 
 
 def report_of(result: tuple[int, str]) -> Any:

@@ -204,6 +204,15 @@ def with_children(node: NamedNode, counter: int, children: int) -> NamedNode:
     return node._replace(stat=_with_number(stat, stats.NUM_CHILDREN, children))
 
 
+def with_parts(node: State, other: NamedNode, parts: int) -> State:
+    """Return a state with the DATA, the ACL or both of another state."""
+    if node is None or not parts:
+        return other if parts else node
+    of_data, of_acl = other if parts & DATA else node, other if parts & ACL else node
+    stat = _with_number(of_data.stat, AVERSION, int_at(of_acl.stat, AVERSION))
+    return NamedNode(of_data.data, stat, of_acl.acl)
+
+
 def ephemeral_victims(steps: Sequence[ActionStep], settings: TreeSettings) -> list[NamedNode]:
     """Return the ephemeral znodes that the steps have changed or deleted."""
     met = (step.before for step in steps if not is_same_content(step.before, step.after))
@@ -227,11 +236,8 @@ def _taken_back(
         return before if overrides and not is_same_content(before, after) else None
     takes_data = has_its_data or (overrides and not _has_same_data(before, after))
     takes_acl = has_its_acl or (overrides and before.acl != after.acl)
-    of_data, of_acl = before if takes_data else now, before if takes_acl else now
-    if takes_data and is_omitted(before.data) and is_same_write(before.stat, now.stat):
-        of_data = now
-    stat = _with_number(of_data.stat, AVERSION, int_at(of_acl.stat, AVERSION))
-    return NamedNode(of_data.data, stat, of_acl.acl)
+    takes_data &= not (is_omitted(before.data) and is_same_write(before.stat, now.stat))
+    return with_parts(now, before, DATA * takes_data | ACL * takes_acl)
 
 
 def _is_same_acl_write(one: NamedNode, other: NamedNode) -> bool:

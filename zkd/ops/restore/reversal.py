@@ -29,10 +29,20 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.marks import Mark
-from zkd.ops.restore.merging import BELOW, CHILD_CREATED, ActionStep, Event, Merged, State, Trace
+from zkd.ops.restore.merging import (
+    ACL,
+    BELOW,
+    CHILD_CREATED,
+    DATA,
+    ActionStep,
+    Event,
+    Merged,
+    State,
+    Trace,
+)
 from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
 from zkd.ops.restore.runs import CREATE, DELETE
-from zkd.ops.restore.sequel import Choices, Conflict, Sequel
+from zkd.ops.restore.sequel import Choices, Conflict, Later, Sequel
 from zkd.plugins.trees import CurrentTree
 from zkd.storage import database
 from zkd.storage.treefile.named import NamedNode, node_at
@@ -265,11 +275,10 @@ class _Merger:
         steps = trace.steps_until(found, has_children=is_needed)
         is_lost = self._note_victims(path, steps, found, own_sessions)
         later = self._sequel.of(path)
-        steps = [] if later.is_settled else steps
+        is_lost = is_lost and self._sequel.removed_above(path) is None
+        steps = [] if later.settled == DATA | ACL else steps
         is_parent = bool(trace.counter or (now and num_children(now.stat)))
-        merged = merging.merge(
-            steps, found, self._settings, is_parent=is_parent, restored=later.restored
-        )
+        merged = self._merged(steps, found, later, is_parent=is_parent)
         wanted = self._chosen(path, merged, found, is_needed=is_needed)
         children = self._growth.pop(path, 0) + (num_children(now.stat) if now else 0)
         if wanted is None and children:
@@ -297,6 +306,25 @@ class _Merger:
             result.top = path
         result.now.put(path, now)
         result.wanted.put(path, wanted)
+
+    def _merged(
+        self, steps: list[ActionStep], found: State, later: Later, *, is_parent: bool
+    ) -> Merged:
+        """Take back the steps, as far as earlier runs of the undo have left that open."""
+        now = merging.lasting(found, self._settings)
+        is_filling = later.is_blank and later.undone and steps and steps[-1].after is None
+        newer, older = merging.merge(
+            steps,
+            None if is_filling else found,
+            self._settings,
+            is_parent=is_parent,
+            restored=later.restored,
+        )
+        fixed = 0 if later.is_reopened else later.unchangeable(older)
+        if now is None:
+            return Merged(None, None) if fixed == DATA | ACL else Merged(newer, older)
+        newer = merging.with_parts(newer, now, fixed | later.unfillable)
+        return Merged(newer, merging.with_parts(older, now, fixed))
 
     def _chosen(self, path: str, merged: Merged, found: State, *, is_needed: bool) -> State:
         """The state of a znode by itself. `is_needed`: a descendant is to exist."""

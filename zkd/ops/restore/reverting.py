@@ -70,14 +70,15 @@ class Undo:
             yield Preview(self.past, self.request, plan, refusal), merge
 
     @contextmanager
-    def prepared(self, choices: Choices) -> Iterator[LiveUndo]:
-        """Open a session with the server, and plan the undo."""
+    def prepared(self, choices: Choices, *, is_confirmed: bool = True) -> Iterator[LiveUndo]:
+        """Open a session with the server, and plan the undo. An empty plan needs no confirmation,
+        but only a confirmed one marks its action as undone."""
         server = self.request.server
         with closing(rewriting.RestoreSession(folder_of_server(server))) as session:
             began = session.zxid
             with self.planned(began, choices) as (plan, merge):
                 head = self.past, self.request, session, began, plan, self._way_back(plan, began)
-                yield LiveUndo(*head, self, merge, choices)
+                yield LiveUndo(*head, self, merge, choices, is_confirmed)
 
     def _way_back(self, plan: Plan, began: int) -> str | None:
         """The command that undoes this undo, whose session wrote the transaction `began`. A
@@ -116,6 +117,7 @@ class LiveUndo(live.LiveRestore):
     undo: Undo
     merge: Merge
     choices: Choices
+    is_confirmed: bool
 
     def carry_out(self, progress: Progress) -> Outcome:
         """Write the plan between two marks. Raises OperatorError."""
@@ -124,7 +126,8 @@ class LiveUndo(live.LiveRestore):
         if self.plan.size:
             self.leave(mark)
         outcome = self._write(progress)
-        if self.plan.size or (action.undos and self.merge.undone is None):
+        is_meant = action.undos or (self.is_confirmed and not self.plan.omitted)
+        if self.plan.size or (is_meant and self.merge.undone is None):
             self.leave(replace(mark, is_finished=True))
         return outcome
 

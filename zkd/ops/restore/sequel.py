@@ -10,14 +10,15 @@ import hashlib
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import Final, NamedTuple
 
 from zkd.config import Config
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore.actions import Action
-from zkd.ops.restore.merging import ACL, DATA
+from zkd.ops.restore.merging import ACL, DATA, Event, State
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA
 from zkd.ops.restore.selection import EVERYONE, author_of, is_by
@@ -77,13 +78,28 @@ class Later:
     """What an undo or a restore was the last to write."""
     undone: int = 0
     """What an undo of this action has written."""
-    is_settled: bool = False
-    """A client has written what an undo of this action had returned. No repeat writes it again."""
+    settled: int = 0
+    """What a client has written after an undo of this action. No repeat writes it again."""
+    is_blank: bool = False
+    """A client has created the znode empty, and has left it so until an undo began to fill it."""
+    unfillable: int = 0
+    """What a client has written since that undo began."""
+    left: dict[int, int] = field(default_factory=dict)
+    """By part, the hash of the client's state that the finished undo has left in place."""
+    afterward: int = 0
+    """What a client has written since the undo was finished."""
     is_reopened: bool = False
     """Another undo or a restore has written the znode, and may have brought the mistake back."""
     is_deleted: bool = False
     """A client has deleted a znode here that was not ephemeral."""
     is_ephemeral: bool = False
+
+    def unchangeable(self, older: State) -> int:
+        """What no choice overrides. `older` is the state without the action. Where a finished undo
+        has left no conflict, a later write does not make one."""
+        hashes = _hashes(older and older.data, older and older.acl, exists=older is not None)
+        conflicts = sum(part for part, own in self.left.items() if own != hashes[part])
+        return self.settled | (self.afterward & ~conflicts)
 
 
 class Sequel:
@@ -111,12 +127,16 @@ class Sequel:
             self.action = action = replace(action, marks=history.marks(action.oldest.zxid))
             undos = {mark.session for mark in action.undos}
             finder = ChangeFinder(action.path, recursive=set(action.paths()) != {action.path})
+            # An undo also returns the missing ancestors.
+            above = upwards(action.path)[1:-1] if undos else ()
+            finders = [finder, *(ChangeFinder(path, recursive=False) for path in above)]
+            finder.keys.update(path.encode() for path in above)
             for segment in timeline.segments(self._read, zxid, finder.keys):
                 self._check()
                 self.has_gap |= segment.after != self._read
                 self._read = segment.last
                 wanted = []
-                for change in finder.changes(segment):
+                for change in chain.from_iterable(one.changes(segment) for one in finders):
                     if change.zxid in action.zxids or change.session in undos:
                         self._later.setdefault(change.path, Later())
                     wanted += [change] * (change.path in self._later)
@@ -130,17 +150,33 @@ class Sequel:
         elif is_undo:
             later.restored, later.undone = later.restored | written, later.undone | written
             later.is_reopened = later.is_deleted = False
+            later.is_blank &= change.op in _WRITTEN
         elif self.action.marks.is_restored(change):
             restored = later.restored | written
             self._later[change.path] = Later(_bare(change), restored=restored, is_reopened=True)
         else:
-            later.restored &= ~written
-            later.is_settled |= bool(later.undone & written)
-            if change.op == CREATE:
-                later.is_ephemeral = change.ephemeral
-            elif change.op == DELETE and not (later.is_ephemeral or change.by_server):
-                later.is_deleted = True
+            self._add_of_client(change, later, written)
             self._count(change, later)
+
+    def _add_of_client(self, change: HistoryEntry, later: Later, written: int) -> None:
+        later.restored &= ~written
+        if later.undone:
+            later.settled |= written if later.undone & written else 0
+            later.unfillable |= written
+        else:
+            later.is_blank = change.op == CREATE and not change.size
+        if change.op == CREATE:
+            later.is_ephemeral = change.ephemeral
+        elif change.op == DELETE and not (later.is_ephemeral or change.by_server):
+            later.is_deleted = True
+        if (finished := self.action.undone) is None:
+            return
+        if change.zxid > finished.zxid:
+            later.afterward |= written
+        else:
+            event = Event.of(change, is_own=False)
+            hashes = _hashes(event.data, event.acl, exists=change.op != DELETE)
+            later.left |= {part: own for part, own in hashes.items() if part & written}
 
     def _count(self, change: HistoryEntry, later: Later) -> None:
         session, caller = change.session, change.caller
@@ -157,12 +193,17 @@ class Sequel:
     def removed_above(self, path: str) -> str | None:
         """The ancestor that an undo of this action has returned and a client has deleted."""
         above = (place for place in upwards(path)[1:] if place in self._later)
-        return next((up for up in above if self.of(up).is_settled and self.of(up).is_deleted), None)
+        return next((up for up in above if self.of(up).settled and self.of(up).is_deleted), None)
 
     def conflict(self, path: str, cause: str) -> Conflict:
         """The conflict at a path, which the last write of the znode `cause` has made."""
         change = self.of(cause).change
         return Conflict(path, change, change is not None and change.session in self._applications)
+
+
+def _hashes(data: bytes | None, acl: bytes | None, *, exists: bool) -> dict[int, int]:
+    """What stands for a state, so that the values of a large action need not be held."""
+    return {DATA: hash((exists, data or b"")), ACL: hash((exists, acl))}
 
 
 def _bare(change: HistoryEntry) -> HistoryEntry:
