@@ -138,7 +138,7 @@ def tree_tools(tab: Tab, shoot: Shoot) -> None:
     tab.button("Save").click()
     tab.shows("lock yourself out")
     shoot("tree-acl")
-    tab.page.keyboard.press("Escape")
+    tab.button("Cancel").click()
 
 
 def undo(tab: Tab, shoot: Shoot, shop: Shop) -> None:
