@@ -90,11 +90,11 @@ def history(
             entries = last_changes(source, wanted, last, since, until)
         if config is not None and not from_backup:
             entries = with_authors(entries, config)
-        count = 0
+        count = newest = 0
         unknown: Counter[str] = Counter()
         with closing(_Table(with_data)) as table:
             for change in entries:
-                count += 1
+                count, newest = count + 1, change.zxid
                 if change.caller is None and not change.by_server:
                     change.author_unknown = change.author_unknown or _NOT_IN_BACKUP
                     unknown[change.author_unknown.text] += 1
@@ -103,6 +103,7 @@ def history(
                 else:
                     table.add(change)
         remarks = _limits(source.spans(), since or Moment(), found_any=count > 0)
+        remarks += source.timelines[-1].doubts(newest)
     for why, number in unknown.items():
         remarks.append(f"the client of {number} change{'s' * (number > 1)} is unknown. {why}")
     if config is not None and not config.history_retain and not from_backup:

@@ -17,11 +17,12 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.omitted import is_omitted
 from zkd.base.system.termination import unwound_on_sigterm
-from zkd.cli import options
+from zkd.cli import options, terminal
 from zkd.cli.progress import bar
 from zkd.cli.znodes import data_text, difference_line, print_differences_json, print_node
-from zkd.ops.archive.history import Moment
+from zkd.ops.archive.history import Moment, Point
 from zkd.ops.archive.replay import no_such_znode
+from zkd.ops.archive.server import SnapshotUnavailable
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import past_tree, past_trees, subtree_nodes
 from zkd.ops.diagnosis.changed_words import changed_words
@@ -29,11 +30,15 @@ from zkd.ops.diagnosis.tree_files import differences_of_files
 from zkd.ops.diagnosis.znodes import DiffCounts
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.named import node_at
+from zkd.storage.treefile.reader import TreeReader
 
 LINES_COMPARED: Final = 5000
 """Longer texts are shown whole: comparing lines takes the square of their number at worst."""
 LONG_LINE: Final = 120
 """Lines with more characters are compared word by word."""
+ATTEMPTS: Final = 3
+"""A history without a snapshot begins at the server's tree file, which a flush may change before it
+is copied. That happens right after a member has caught up, and seldom twice."""
 _Trees = TypeVar("_Trees")
 
 
@@ -46,6 +51,38 @@ def _with_bar(
         with bar(quiet) as progress:
             trees = stack.enter_context(opening(progress))
         yield trees
+
+
+@contextmanager
+def _tree_at(
+    target: Target,
+    moment: Moment,
+    timeline: str | None,
+    path: str,
+    *,
+    from_backup: bool,
+    quiet: bool,
+) -> Iterator[TreeReader]:
+    """Open the tree of a moment, in which only the subtree at `path` is right."""
+    for attempt in range(1, ATTEMPTS + 1):
+        with ExitStack() as stack:
+            source = stack.enter_context(target.history(from_backup=from_backup))
+            point = source.find(moment, timeline)
+            opening = _with_bar(partial(past_tree, point, path), quiet=quiet)
+            try:
+                reader = stack.enter_context(opening)
+            except SnapshotUnavailable:
+                if attempt == ATTEMPTS:
+                    raise
+                continue
+            _tell_doubts(point)
+            yield reader
+            return
+
+
+def _tell_doubts(*points: Point) -> None:
+    for doubt in {doubt for point in points for doubt in point.timeline.doubts(point.zxid)}:
+        terminal.tell(doubt)
 
 
 @click.command()
@@ -78,24 +115,23 @@ def show(
         raise click.UsageError("specify either --at or --before, not both")
     if raw and (recursive or as_json):
         raise click.UsageError("--raw prints the data of one znode: omit -R and --json")
-    with target.history(from_backup=from_backup) as source:
-        point = source.find(at or before or Moment(), timeline)
-        with _with_bar(partial(past_tree, point, path), quiet=as_json) as reader:
-            if reader.node(path) is None:
-                raise no_such_znode(path, point.zxid)
-            for node in islice(subtree_nodes(reader, path), None if recursive else 1):
-                if raw and is_omitted(node.data):
-                    what = f"the history omits the value at 0x{point.zxid:x} (history.omit)"
-                    raise OperatorError(
-                        what,
-                        path,
-                        "read it from a backup, with --from-backup",
-                        code="values_omitted",
-                    )
-                if raw:
-                    sys.stdout.buffer.write(node.data or b"")
-                else:
-                    print_node(node, True, as_json)
+    moment = at or before or Moment()
+    with _tree_at(target, moment, timeline, path, from_backup=from_backup, quiet=as_json) as reader:
+        if reader.node(path) is None:
+            raise no_such_znode(path, reader.zxid)
+        for node in islice(subtree_nodes(reader, path), None if recursive else 1):
+            if raw and is_omitted(node.data):
+                what = f"the history omits the value at 0x{reader.zxid:x} (history.omit)"
+                raise OperatorError(
+                    what,
+                    path,
+                    "read it from a backup, with --from-backup",
+                    code="values_omitted",
+                )
+            if raw:
+                sys.stdout.buffer.write(node.data or b"")
+            else:
+                print_node(node, True, as_json)
 
 
 @click.command()
@@ -127,6 +163,7 @@ def diff(
     with target.history(from_backup=from_backup) as source:
         points = source.find(a, timeline), source.find(b, timeline)
         with _with_bar(partial(past_trees, points, path), quiet=as_json) as (first, second):
+            _tell_doubts(*points)
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is a znode path, and CONFIG comes after it: zkd diff A B / CONFIG"
                 raise OperatorError(

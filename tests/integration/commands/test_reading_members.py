@@ -23,7 +23,8 @@ def test_a_write_that_is_only_in_the_log_is_shown(run_zkd: RunZkd, tmp_path: Pat
 
         taken = zkd_process("snapshot", data, "--output", snapshot)
         assert re.search(r"zkd: .*0x[0-9a-f]+.*uncommitted", taken.stderr)
-        assert run_zkd("restore", data, "--at", "now", "--data", restored)[0] == 0
+        status, printed = run_zkd("restore", data, "--at", "now", "--data", restored)
+        assert (status, "uncommitted" in printed) == (0, True)
         for command in (
             *(("snapshot", "dump", source) for source in (snapshot, data, restored)),
             ("subtree", "export", "/", data),
@@ -33,3 +34,6 @@ def test_a_write_that_is_only_in_the_log_is_shown(run_zkd: RunZkd, tmp_path: Pat
         ):
             status, printed = run_zkd(*command)
             assert (status, "acknowledged" in printed) == (0, True), command
+            assert ("uncommitted" in printed) == (data in command), command
+        assert "uncommitted" in run_zkd("diff", "0x0", "now", "/", data)[1]
+        assert run_zkd("show", "/", data, "--at", "0x0")[1].count("uncommitted") == 0

@@ -54,6 +54,8 @@ class Timeline:
 
     is_present = False
     """Whether a server is currently continuing this timeline."""
+    certain = MAX_ZXID
+    """The zxid up to which the transactions are known to be committed."""
 
     def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
         """`names` are the files in the store. The files of other timelines are ignored."""
@@ -118,6 +120,11 @@ class Timeline:
         """Return the highest zxid that the timeline is known to have reached, even if files are
         missing."""
         return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
+
+    def doubts(self, zxid: int) -> list[str]:
+        """Return the warnings for an answer that includes the transactions up to `zxid`."""
+        what = f"the writes after 0x{self.certain:x} may be uncommitted"
+        return [f"this member is not serving, so {what}"] if zxid > self.certain else []
 
     def last_ms(self) -> int:
         """Return the latest time in the names of the timeline's files; 0 without files."""

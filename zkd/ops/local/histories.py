@@ -52,10 +52,9 @@ def present_timeline(config: Config, *, whole_log: bool = True) -> ServerTimelin
     """Open the timeline of all transactions that a server has acknowledged. For a member that
     cannot be asked, that takes its whole log, whose end may be uncommitted. Without `whole_log`,
     the timeline ends at the last commit that the member has recorded. Raises OperatorError."""
-    timeline = ServerTimeline(
-        config.data_dir, config.data_log_dir, committed_of(config), config.history_omit
-    )
-    if whole_log and not timeline.is_complete:
-        timeline.committed = timeline.log.last()
+    committed = committed_of(config)
+    timeline = ServerTimeline(config.data_dir, config.data_log_dir, committed, config.history_omit)
+    if whole_log and committed is None and not timeline.is_complete:
+        timeline.certain, timeline.committed = timeline.committed, timeline.log.last()
     timeline.callers.update(recent_callers(config))
     return timeline

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -39,7 +39,7 @@ class PastTree:
     `where` names the source. `time_ms` is the time of the tree's last transaction, and `timeline`
     the name of its timeline; both are None if they are not known. `passed_over` describes, by name,
     each timeline that may end later. `is_own` means that the tree comes from a timeline of the
-    server that will get it. The restored data gets the identity
+    server that will get it. `doubts`: see `Timeline.doubts`. The restored data gets the identity
     `ensemble.renewed(highest_zxid, given_up)`.
     """
 
@@ -52,6 +52,7 @@ class PastTree:
     given_up: tuple[EnsembleIdentity, ...] = ()
     passed_over: Mapping[str, str] = field(default_factory=dict)
     is_own: bool = False
+    doubts: Sequence[str] = ()
 
     def __str__(self) -> str:
         parts = [f"0x{self.reader.zxid:x}"]
@@ -64,8 +65,9 @@ class PastTree:
         return ", ".join(parts)
 
     def remarks(self) -> list[str]:
-        """Return the lines that name the skipped timelines."""
-        return [f"skipped timeline {printable(text)}" for text in self.passed_over.values()]
+        """Return the lines that name the skipped timelines and the uncertain writes."""
+        skipped = [f"skipped timeline {printable(text)}" for text in self.passed_over.values()]
+        return [*skipped, *self.doubts]
 
     def chosen(self) -> dict[str, Any]:
         """Return the JSON fields that describe the chosen source."""
@@ -162,6 +164,7 @@ def _described(
         tuple(history.given_up(point)),
         {timeline.name: timeline_text(timeline) for timeline in history.passed_over(point)},
         is_own,
+        point.timeline.doubts(point.zxid),
     )
 
 

@@ -58,6 +58,7 @@ from zkd.storage.space.rule import STEP_MIN, divide
 from zkd.storage.space.shrinking import FreePages
 from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.copying import can_copy_pages
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.txnlog.waiting import require_log
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
@@ -110,7 +111,8 @@ def take(
     """Write a snapshot to `output`, by default into dataDir/snapshots. Raises OperatorError.
 
     `committed` is the last committed zxid. Without it the whole log is read. `by_hand` keeps the
-    snapshot longer; `scheduled` purges old ones."""
+    snapshot longer. A `scheduled` one purges old ones, and has only known commits: nobody reads its
+    warnings, and a repair takes it as proof that its last transaction is committed."""
     began = time.monotonic()
     form = _format(config, name)
     if output is not None:
@@ -119,11 +121,14 @@ def take(
     with reading_tree(config.data_dir):
         if committed is not None:
             require_log(config.data_log_dir, committed)
+            upto = committed
+        else:
+            upto = MAX_ZXID if scheduled else log_end(config.data_log_dir)
         tree = open_current(
             config.data_dir,
             config.data_log_dir,
             tree_settings(config),
-            upto=log_end(config.data_log_dir) if committed is None else committed,
+            upto=upto,
             progress=progress,
         )
         with contextlib.closing(tree):
