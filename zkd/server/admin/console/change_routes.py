@@ -119,24 +119,23 @@ def _page(history: HistoryReader, query: _Query) -> tuple[list[_Entry], Position
     history shows that writes are routine, so the runs that a page needs are found by trying."""
     began, room = time.monotonic(), query.limit
     while True:
-        page, entries = _read(history, query, room, began)
-        is_spent = time.monotonic() - began > PAGE_WITHIN_S / GROWTH or page.count > PAGE_CHANGES
-        may_grow = (query.folds or query.by != EVERYONE) and page.following() is not None
-        if len(entries) >= query.limit or is_spent or not may_grow:
+        page, entries = _read(history, query, room)
+        is_full = sum(len(run.entries) for run in page.runs) >= room and page.following()
+        is_short = len(entries) < query.limit and (query.folds or query.by != EVERYONE)
+        is_spent = time.monotonic() - began > DELETION_WITHIN_S or page.count > PAGE_CHANGES
+        if is_spent or not (is_full and is_short):
             break
         room *= GROWTH
     if room > query.limit and len(entries) > query.limit:
         beyond = entries[query.limit].first
         room = sum(len(run.entries) for run in takewhile(lambda run: run is not beyond, page.runs))
-        page, entries = _read(history, query, max(room, 1), time.monotonic())
+        page, entries = _read(history, query, max(room, 1))
     return entries, page.following()
 
 
-def _read(
-    history: HistoryReader, query: _Query, room: int, began: float
-) -> tuple[RunPage, list[_Entry]]:
+def _read(history: HistoryReader, query: _Query, room: int) -> tuple[RunPage, list[_Entry]]:
     page = RunPage(query.position, room, only_deletions=query.only_deletions, follows=_is_followed)
-    lowest = query.position.upto
+    began, lowest = time.monotonic(), query.position.upto
     for changes, part in history.backwards(query.path, query.after, query.position.upto):
         page.add(changes, part.first_ms)
         passed, has_more, lowest = time.monotonic() - began, part.after > query.after, part.after

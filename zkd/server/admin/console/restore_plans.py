@@ -52,7 +52,9 @@ SUBTREE: Final = "subtree"
 MISSING: Final = "missing"
 ZNODE: Final = "znode"
 SCOPES: Final = (SUBTREE, MISSING, ZNODE)
-PLAN_WITHIN_S: Final = 20
+PLAN_WITHIN_S: Final = 60
+"""A plan takes up to 0.4 ms of CPU for each znode, so 20 s for the default of
+console.restore.znodes. The rest is for a server that is busy."""
 
 
 @dataclass(frozen=True, slots=True)

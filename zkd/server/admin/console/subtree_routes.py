@@ -50,6 +50,8 @@ from zkd.zab.zxid import counter_of
 
 ZNODES_MAX: Final = 50_000
 COPIED_MAX: Final = 20_000
+SURELY_UNDONE: Final = 15_000
+"""The znodes that a plan covers within restore_plans.PLAN_WITHIN_S, with a tenth of a CPU core."""
 NAMED_MAX: Final = 20
 FLUSHED_WITHIN_S: Final = 6.0
 FLUSHED_POLL_S: Final = 0.05
@@ -294,6 +296,11 @@ def _undo_obstacles(call: Call, nodes: Sequence[SnapshotNode]) -> list[str]:
     obstacles = [*_of_history(call), *_of_znodes(call, lasting), *_of_limits(call, nodes[0].path)]
     if len(nodes) > (most := call.config.console_restore_znodes):
         obstacles.append(f"The console restores at most {most:,} znodes (console.restore.znodes).")
+    elif len(nodes) > SURELY_UNDONE:
+        obstacles.append(
+            f"On a busy server, the undo of more than {SURELY_UNDONE:,} znodes can exceed the "
+            "console's time limit. `zkd undo` has no such limit."
+        )
     return obstacles
 
 

@@ -25,12 +25,12 @@ const hasData = ({ op }) => op !== "setAcl" && op !== "delete";
 const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
 const orUnknown = (error) => (isHidden(error) ? { unknown: error.message } : Promise.reject(error));
 
-/** Who made a change, and its cause if it had one. */
-export function Author({ change }) {
+/** Who made a change, and its cause if it had one. `wrap` may put the client into a control. */
+export function Author({ change, wrap = (client) => client }) {
   const { user, address, cause, session, author_unknown } = change;
   const client =
     user || address
-      ? html`<${Client} ...${change} />`
+      ? wrap(html`<${Client} ...${change} />`)
       : author_unknown && html`<span class="muted">${session ? "author unknown" : "author not shown"}</span>`;
   const why = cause && html`<span class=${client ? "muted" : ""}>${client && " · "}<${Text} value=${cause} /></span>`;
   return client || why ? html`${client}${why}` : MISSING;
@@ -104,8 +104,7 @@ function Change({ path, change, changes, open, onToggle, onRestore }) {
   const isWhole = isDeletion || changes[0].op === "delete";
   const op = isWhole ? undefined : change.op === "setAcl" ? "setAcl" : "setData";
   const offersParts = !isWhole && change.op === "create";
-  const restore = () =>
-    onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, scope: "znode", op, offersParts });
+  const restore = () => onRestore({ path, zxid: isDeletion ? zxidBefore(change.zxid) : change.zxid, op, offersParts });
   const others = changes.filter((other) => other.zxid !== change.zxid && hasData(other));
   return html`
     <li>
@@ -170,7 +169,7 @@ export function ChangeList({ scan, kind = "", item, title = "No changes found", 
 export function History({ path, revision, me, onChange }) {
   const [shown, setShown] = useState(revision);
   const [opened, setOpened] = useState(0);
-  const { ask, view, restores } = useRestore(onChange);
+  const { ask, view, restores } = useRestore(path, me, onChange);
   const scan = useScan("history", { path }, "changes", shown);
   const refresh = () => {
     setShown(revision);

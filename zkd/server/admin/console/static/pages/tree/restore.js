@@ -2,20 +2,23 @@
 
 import { send } from "../../lib/api.js";
 import { readable } from "../../lib/bytes.js";
+import { userOf } from "../../lib/drafts.js";
 import { count, moment, plural } from "../../lib/format.js";
-import { html, useState } from "../../lib/libraries.js";
+import { html, useEffect, useRef, useState } from "../../lib/libraries.js";
 import { useLoad } from "../../lib/load.js";
+import { link } from "../../lib/router.js";
 import { Choice } from "../../parts/controls.js";
 import { Confirm } from "../../parts/dialog.js";
 import { Diff } from "../../parts/diff.js";
+import { IconButton } from "../../parts/icon.js";
 import { Alert, Badge, Notice } from "../../parts/layout.js";
 import { Loading } from "../../parts/states.js";
 import { Message, Text } from "../../parts/text.js";
 import { aclText, Grants } from "./acl.js";
-import { Conflicts, Remains } from "./conflicts.js";
+import { Conflicts, Mark, Path, Remains, Unfinished } from "./conflicts.js";
 
-// The server takes up to 20 s for a plan, and 60 s for the writes.
-const PATIENCE_MS = 120000;
+// The server takes up to 60 s for a plan, and 60 s for the writes.
+const PATIENCE_MS = 180000;
 const PARTS = [
   ["setData", "Data"],
   ["setAcl", "ACL"],
@@ -48,12 +51,17 @@ const UNDOABLE = {
 const LIMITS = { hard_quota: "hard quota", soft_quota: "soft quota", tenant: "limit of the tenant" };
 const NAMED = 5;
 
+/** The result of the last restore, with the user and the znode on whose page it is shown. */
+let last = {};
+
 export const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
 
-/** The counts of a plan that are not zero, as they read afterwards. */
+const hasWrites = (plan) => plan.created + plan.changed + plan.deleted > 0;
+
+/** The counts of a plan that are not zero, as they read afterwards. Missing znodes have a notice of their own. */
 const outcome = (plan) =>
   ["created", "changed", "deleted", "skipped"]
-    .filter((name) => plan[name])
+    .filter((name) => plan[name] && !(name === "skipped" && plan.missing))
     .map((name) => `${count(plan[name])} ${name}`)
     .join(", ");
 
@@ -129,7 +137,20 @@ function Difference({ difference: { path, data, acl }, open }) {
   `;
 }
 
-function Plan({ plan, onDecide }) {
+/** Says that the action is a part of a larger one, and leads to the changes at its top. */
+function PartOf({ whole, onLeave }) {
+  return (
+    whole &&
+    html`
+      <${Notice} tone="warning" title="This is only a part of the action">
+        The whole action ${whole.summary} in <a class="mono" href=${link("tree", { path: whole.path, tab: "changes" })}
+          onClick=${onLeave}><${Text} value=${whole.path} /></a>.
+      <//>
+    `
+  );
+}
+
+function Plan({ plan, decisions, onDecide }) {
   const { created, changed, deleted, skipped, steps } = plan;
   const unlisted = created + changed + deleted + skipped - steps.length;
   const figure = ([op, number]) =>
@@ -158,7 +179,8 @@ function Plan({ plan, onDecide }) {
         </div>
       `
     }
-    <${Conflicts} plan=${plan} onDecide=${onDecide} />
+    <${Unfinished} plan=${plan} />
+    <${Conflicts} plan=${plan} decisions=${decisions} onDecide=${onDecide} />
     <${Remains} plan=${plan} title="Still different afterward" />
     <${Consequences} plan=${plan} />
     ${plan.differences.map(
@@ -171,7 +193,10 @@ function Plan({ plan, onDecide }) {
     ${plan.refusals.map(
       (text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`,
     )}
-    ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
+    ${
+      !hasWrites(plan) &&
+      html`<p>${plan.finished === false ? "There is nothing that you may restore." : "There is nothing to restore."}</p>`
+    }
     ${
       !plan.shows_deleted &&
       html`
@@ -183,72 +208,114 @@ function Plan({ plan, onDecide }) {
   `;
 }
 
-function Restore({ path, zxid, scope, op: firstOp, action, offersParts, onDone, onClose }) {
+function Restore({ path, zxid, op: firstOp, action, offersParts, onDone, onClose }) {
   const [op, setOp] = useState(firstOp);
   const [round, setRound] = useState(0);
   const [decisions, setDecisions] = useState({});
-  const parameters = { path, zxid, scope, op, action, ...decisions };
+  const parameters = action ? { path, action, ...decisions } : { path, zxid, op, scope: "znode" };
   const [title, kept] = UNDOABLE[op] ?? [action ? "Undo this action?" : "Restore this version?"];
+  const key = `${JSON.stringify(parameters)} ${round}`;
   // An error is part of the result: a plan is too expensive to be repeated unasked.
-  const load = () => send("GET", "restore", parameters, undefined, PATIENCE_MS).catch((error) => ({ error }));
-  const { data } = useLoad(`${JSON.stringify(parameters)} ${round}`, load);
-  const isReady = data?.created + data?.changed + data?.deleted > 0;
+  const load = () =>
+    send("GET", "restore", parameters, undefined, PATIENCE_MS).then(
+      (plan) => ({ key, plan }),
+      (error) => ({ key, error }),
+    );
+  // The last plan stays until the next one has come, and with it the focus and the scroll position.
+  const { data: { key: loaded, plan, error } = {} } = useLoad(key, load, { keep: true });
+  const isReady = loaded === key && plan && hasWrites(plan);
   const subject = action
-    ? `: a client ${data?.summary ?? "changed znodes"} here. What other clients have done since is kept.`
-    : html` as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.`;
+    ? `: a client ${plan?.summary ?? "changed znodes"} here. What other clients have done since is kept.`
+    : html` as it was at ${plan?.time_ms && `${moment(plan.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
+        ${" "}Its children stay as they are.`;
+  // The error of a restore follows the plan, which can be longer than the dialog.
+  const start = useRef();
+  useEffect(() => {
+    if (round) start.current.closest("dialog").scrollTo(0, start.current.closest("form").offsetHeight);
+  }, [round]);
 
   async function restore() {
     try {
-      onDone(await send("POST", "restore", parameters, { plan: data.plan }, PATIENCE_MS));
-    } catch (error) {
+      const result = await send("POST", "restore", parameters, { plan: plan.plan }, PATIENCE_MS);
+      onDone({ ...result, part_of: plan.part_of });
+    } catch (failure) {
       setRound(round + 1);
-      throw error;
+      throw failure;
     }
   }
 
   return html`
-    <${Confirm} title=${title} verb=${data?.deleted && !data.created && !data.changed ? "Delete" : "Restore"} kind="wide"
-      tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore}
-      onClose=${onClose}>
-      <p>
-        <span class="mono"><${Text} value=${path} /></span>${subject}
-        ${scope === "znode" && " Its children stay as they are."}
-        ${kept && ` ${kept}`}
-      </p>
+    <${Confirm} title=${title} verb=${plan?.deleted && !plan.created && !plan.changed ? "Delete" : "Restore"}
+      kind="wide restore" tone=${plan?.deleted || plan?.widened ? "danger" : "primary"} disabled=${!isReady}
+      onConfirm=${restore} onClose=${onClose}>
+      <p ref=${start}><${Path} path=${path} />${subject}${kept && ` ${kept}`}</p>
       ${
         offersParts &&
         html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`
       }
-      ${!data && html`<${Loading} />`}
-      <${Alert} error=${data?.error} tone="warning" title="There is no plan" />
-      ${data?.plan && html`<${Plan} plan=${data} onDecide=${setDecisions} />`}
+      ${!loaded && html`<${Loading} />`}
+      <${Alert} error=${error} tone="warning" title="There is no plan" />
+      ${
+        plan?.undone &&
+        html`
+          <${Notice} tone="good">
+            This action was already undone <${Mark} mark=${plan.undone} />.
+            ${plan.conflict_count > 0 && " You can still take the older state in a conflict."}
+          <//>
+        `
+      }
+      ${
+        plan?.partly_undone &&
+        html`<${Notice}>This action was partly undone <${Mark} mark=${plan.partly_undone} />. The plan has the rest.<//>`
+      }
+      <${PartOf} whole=${plan?.part_of} onLeave=${onClose} />
+      ${plan && html`<${Plan} plan=${plan} decisions=${decisions} onDecide=${setDecisions} />`}
     <//>
   `;
 }
 
+function Result({ result, onDismiss }) {
+  const isPartial =
+    result.missing > 0 || result.finished === false || result.part_of || (!result.action && result.skipped);
+  const isRepeat = result.undone && !hasWrites(result);
+  const title = isRepeat ? "Nothing was changed" : isPartial ? "Partly restored" : "Restored";
+  return html`
+    <div class="result">
+      <${Notice} tone=${isPartial ? "warning" : "good"} role="status" title=${title}
+        action=${html`<${IconButton} label="Dismiss" icon="close" onClick=${onDismiss} />`}>
+        <${Path} path=${result.path} />: ${
+          isRepeat ? html`already undone <${Mark} mark=${result.undone} />` : outcome(result)
+        }.
+      <//>
+      <${Unfinished} plan=${result} isDone />
+      <${PartOf} whole=${result.part_of} />
+      <${Remains} plan=${result} title="Still different" />
+      <${Consequences} plan=${result} />
+    </div>
+  `;
+}
+
 /**
- * Returns `ask({ path, zxid, scope, op, offersParts })` or `ask({ path, action })`, which opens the dialog, and
- * `view`, which has the dialog and the result of the last restore. `restores` counts the restores.
+ * Returns `ask({ path, zxid, op, offersParts })` or `ask({ path, action })`, which opens the dialog, and `view`, which
+ * has the dialog and the result of the last restore on the page of the znode `path`. `restores` counts the restores.
  */
-export function useRestore(onChange) {
+export function useRestore(path, me, onChange) {
   const [wish, setWish] = useState(null);
-  const [last, setLast] = useState({ restores: 0 });
-  const done = (plan) => {
-    setLast({ plan, restores: last.restores + 1 });
+  const [restores, setRestores] = useState(0);
+  const [, setShown] = useState(last);
+  const place = JSON.stringify([userOf(me), path]);
+  function show(result) {
+    last = { place, result };
+    setShown(last);
+  }
+  function done(result) {
+    show(result);
+    setRestores(restores + 1);
     onChange();
-  };
+  }
   const view = html`
-    ${
-      last.plan &&
-      html`
-        <${Notice} tone="good" role="status" title="Restored">
-          <span class="mono"><${Text} value=${last.plan.path} /></span>: ${outcome(last.plan)}.
-        <//>
-      `
-    }
-    ${last.plan && html`<${Remains} plan=${last.plan} title="Still different" />`}
-    ${last.plan && html`<${Consequences} plan=${last.plan} />`}
+    ${last.place === place && last.result && html`<${Result} result=${last.result} onDismiss=${() => show(null)} />`}
     ${wish && html`<${Restore} ...${wish} onDone=${done} onClose=${() => setWish(null)} />`}
   `;
-  return { ask: setWish, view, restores: last.restores };
+  return { ask: setWish, view, restores };
 }
