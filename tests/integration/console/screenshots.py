@@ -145,7 +145,7 @@ def undo(tab: Tab, shoot: Shoot, shop: Shop) -> None:
     shop.delete_rules()
     tab.open("tree", path="/shop/pricing", tab="changes")
     shoot("tree-changes")
-    tab.page.locator(".run", has_text="Deleted").get_by_role("button").click()
+    tab.page.locator(".run", has_text="Deleted").get_by_role("button", name="Undo").click()
     tab.shows("What other clients have done since is kept")
     shoot("tree-restore")
     tab.button("Restore").click()
