@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import count
 from typing import NamedTuple
 
@@ -46,9 +46,8 @@ class Clients:
     def __init__(self, server: Server) -> None:
         self.hosts = server.hosts
         self.builder = self._started(server, "builder")
-        self.operators, self.applications, self.anonymous_applications = (
-            [self._started(server, user) for _ in range(2)]
-            for user in ("operator", "application", "")
+        self.applications, self.anonymous_applications = (
+            [self._started(server, user) for _ in range(2)] for user in ("application", "")
         )
 
     def _started(self, server: Server, user: str) -> KazooClient:
@@ -58,7 +57,7 @@ class Clients:
 
     @contextmanager
     def command(self, user: str) -> Iterator[KazooClient]:
-        """A session for one write, as a script has."""
+        """A session that ends with its command."""
         client = KazooClient(self.hosts, auth_data=_logins(user), timeout=60)
         client.start(timeout=60)
         try:
@@ -108,6 +107,12 @@ class Incident:
         """The mistake has a session for each write."""
         self.is_anonymous = self.is_loop and self.dice.random() < 0.3
         """Neither the mistake nor the applications have a login."""
+        self.login = "" if self.is_anonymous else f"operator-{seed}"
+        self._applications = (
+            clients.anonymous_applications if self.is_anonymous else clients.applications
+        )
+        self._operators: list[KazooClient] = []
+        self._has_written_before = seed % 2 == 1
         self._acls = [name for name in ACLS if "open" in name or not self.is_anonymous]
         self._values = (b"%d" % number for number in count())
         self.real: Tree = {}
@@ -167,8 +172,13 @@ class Incident:
     def happen(self) -> None:
         mistakes = [self._deleteall] * 3 + [self._set_acls, self._sets, self._import, self._mixed]
         began = time.time()  # the clock of the transactions
-        for _ in self.dice.choice(mistakes)():
-            self.applications_write(self.dice.choice([0, 0, 1, 2]))
+        with ExitStack() as sessions:
+            for _ in range(0 if self.is_loop else 2):
+                self._operators.append(sessions.enter_context(self.clients.command(self.login)))
+                if self._has_written_before:
+                    self._operators[-1].delete(self._operators[-1].create("/earlier"))
+            for _ in self.dice.choice(mistakes)():
+                self.applications_write(self.dice.choice([0, 0, 1, 2]))
         self.seconds = abs(time.time() - began)
         self.applications_write(self.dice.randint(0, 8))
 
@@ -186,11 +196,11 @@ class Incident:
     def _operator(self, attempt: int, states: dict[str, Znode | None]) -> Iterator[KazooClient]:
         """Yield the client for one transaction, and record that it has led to these states."""
         if self.is_loop:
-            with self.clients.command("" if self.is_anonymous else "operator") as client:
+            with self.clients.command(self.login) as client:
                 yield client
                 session, zxid = client.client_id[0], client.last_zxid
         else:
-            yield (client := self.clients.operators[attempt])
+            yield (client := self._operators[attempt])
             session, zxid = client.client_id[0], client.last_zxid
         self.attempts.setdefault(session, []).extend([zxid] * len(states))
         earlier = self.real
@@ -278,10 +288,8 @@ class Incident:
 
     def applications_write(self, writes: int) -> None:
         """After an undo, the applications prefer the znodes that it has written."""
-        clients = self.clients
-        sessions = clients.anonymous_applications if self.is_anonymous else clients.applications
         for _ in range(writes):
-            client, kind = self.dice.choice(sessions), self.dice.random()
+            client, kind = self.dice.choice(self._applications), self.dice.random()
             paths = self._lasting()
             returned = sorted({path for path, _ in self.returned} & {*paths})
             if returned and self.dice.random() < 0.6:
@@ -299,6 +307,14 @@ class Incident:
                 self._change(path, "acl", acl)
             elif leaves := [path for path in paths if not has_children(self.real, path)]:
                 self._delete(client, self.dice.choice(leaves))
+
+    def applications_clean_up(self) -> None:
+        """Delete the children for whose sake a znode that the mistake has created had to stay."""
+        created = self.written - self.before.keys() - self.touched
+        for path in reversed(self._lasting()):
+            is_inside = path not in created and any(is_below(path, top) for top in created)
+            if is_inside and not has_children(self.real, path):
+                self._delete(self._applications[0], path)
 
     def _note(self, path: str, *parts: str, is_contested: bool = True) -> None:
         self.touched.add(path)

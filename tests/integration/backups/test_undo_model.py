@@ -40,6 +40,8 @@ class Operator:
     def __init__(self, incident: Incident, undo: Callable[..., tuple[int, str]]) -> None:
         self.incident, self.dice, self._undo = incident, incident.dice, undo
         way, lowest = self.dice.choice(WAYS), posixpath.commonpath(incident.written)
+        if part_of(incident.before, lowest, "owner"):
+            lowest = incident.top  # the command refuses the path of an ephemeral znode
         if lowest not in incident.real and self.dice.random() < 0.7:
             way = "plain"  # few other mistakes can be proposed
         self.path = lowest if way == "plain" else self.dice.choice([incident.top, lowest])
@@ -53,7 +55,8 @@ class Operator:
 
     def _by(self) -> list[str]:
         first = min(min(zxids) for zxids in self.incident.attempts.values())
-        return ["--by", "digest:operator", "--since", self.dice.choice(["1d", hex(first)])]
+        since = self.dice.choice(["1d", hex(first)])
+        return ["--by", f"digest:{self.incident.login}", "--since", since]
 
     def _found(self, way: str) -> list[str]:
         """Take the proposal if it is the whole mistake, or else pick from the list. The zxids of
@@ -190,6 +193,7 @@ def undo_incident(incident: Incident, undo: Callable[..., tuple[int, str]]) -> N
     check_applications(incident)
     check_result(incident, report)
 
+    incident.applications_clean_up()
     incident.applications_write(dice.randint(0, 6))
     if dice.random() < 0.5 and (more := take_older(operator)):
         incident.applications_write(dice.randint(1, 6))
