@@ -155,7 +155,7 @@ def check_result(incident: Incident, report: Report) -> None:
 
 def take_older(operator: Operator) -> list[str]:
     """Add a choice to the finished command, and return its options. Only the chosen conflicts and
-    their missing ancestors may change."""
+    their missing or empty ancestors may change."""
     incident, dice = operator.incident, operator.dice
     status, text = operator.repeat("--json")
     if status:
@@ -171,9 +171,10 @@ def take_older(operator: Operator) -> list[str]:
     operator.finish(*more)
     earlier, found = incident.observe_undo(), incident.real
     for path, part in differences(earlier, found):
-        is_parent = path not in earlier and _has_below(chosen, path)
+        is_parent = not part_of(earlier, path, "data") and _has_below(chosen, path)
         assert is_parent or path in chosen, f"not chosen: {path}"
-        assert is_parent or (path, part) not in settled, f"undone twice: {path}"
+        is_missing_parent = is_parent and path not in earlier
+        assert is_missing_parent or (path, part) not in settled, f"undone twice: {path}"
     for (path, part), older in incident.older.items():
         if path in chosen and (path, part) not in settled and (older or path not in found):
             assert part_of(found, path, part) == older, f"not the older state: {path}"
