@@ -221,6 +221,16 @@ def test_an_empty_parent_that_is_half_filled_gets_its_acl(server, app, undo, new
     assert (app.get(top)[0], app.get_acls(top)[0]) == (newer or b"good", acl)
 
 
+def test_an_interrupted_choice_for_an_empty_znode_is_finished(server, app, undo):
+    path = app.create("/chosen", b"good", READ_ACL_UNSAFE)
+    zxid = command(server, "ops", lambda client: client.delete(path))
+    arguments = app.create(path), "--action", hex(zxid), "--yes"
+    assert undo(*arguments)[0] == 0
+    interrupt(undo, (*arguments, "--conflicts", "older"), 1)
+    assert undo(*arguments, "--conflicts", "older")[0] == 0
+    assert (app.get(path)[0], app.get_acls(path)[0]) == (b"good", READ_ACL_UNSAFE)
+
+
 def test_an_ancestor_that_was_returned_and_deleted_stays_away(server, app, undo):
     (path,) = configs(app, "/above", 1)
     action = "--action", hex(command(server, "ops", lambda client: client.delete(path))), "--yes"
