@@ -26,6 +26,16 @@ from zkd.ops.restore.sequel import Choices
 from zkd.plugins.trees import require_data
 
 
+class _TypedMoment(options.MomentType):
+    """A moment with its text, because an age means another moment at each run."""
+
+    def read(self, text: str) -> object:
+        return (moment := super().read(text)) and (text, moment)
+
+
+Typed = tuple[str, Moment]
+
+
 @click.command()
 @click.argument("path", type=options.ZNODE)
 @options.server()
@@ -33,8 +43,8 @@ from zkd.plugins.trees import require_data
     "--by", metavar="AUTHOR",
     help="Undo the writes of this login, address or session, such as digest:deploy.",
 )  # fmt: skip
-@options.since("With --by: undo from this point in time on.", type=options.ZONED_MOMENT)
-@options.until("With --by: undo up to this point in time.", type=options.ZONED_MOMENT)
+@options.since("With --by: undo from this point in time on.", type=_TypedMoment(zoned=True))
+@options.until("With --by: undo up to this point in time.", type=_TypedMoment(zoned=True))
 @click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
 @click.option(
     "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),
@@ -59,8 +69,8 @@ def undo(
     path: str,
     target: Target,
     by: str | None,
-    since: Moment | None,
-    until: Moment | None,
+    since: Typed | None,
+    until: Typed | None,
     action: list[WriteRange] | None,
     conflicts: str | None,
     older: tuple[str, ...],
@@ -128,6 +138,7 @@ def undo(
         other_ensemble=False,
         delete_ephemerals=False,
         is_undo=True,
+        asked=None if action else " ".join([by or "", *(t[0] for t in (since, until) if t)]),
     )
     if moment is None:
         choices = Choices(frozenset(taken))
@@ -146,7 +157,7 @@ def undo(
 
 
 def _period(
-    by: str | None, since: Moment | None, until: Moment | None, action: list[WriteRange] | None
+    by: str | None, since: Typed | None, until: Typed | None, action: list[WriteRange] | None
 ) -> Period | None:
     """Raise UsageError unless these options are complete."""
     if by is None:
@@ -161,9 +172,9 @@ def _period(
         raise click.UsageError(
             "--by requires an author and --since, as in --by 10.0.0.5 --since 10m"
         )
-    if since == Moment():
+    if since[1] == Moment():
         raise click.UsageError("--since requires an earlier point in time, such as 10m")
-    return Period(author, since, until or Moment())
+    return Period(author, since[1], until[1] if until else Moment())
 
 
 def _check_server(path: str, target: Target) -> None:

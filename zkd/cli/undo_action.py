@@ -125,17 +125,25 @@ class ActionUndo:
     # -- the choice of an action -----------------------------------------------------------------
 
     def _of_author(self, finder: Finder, period: Period) -> Action:
-        """Return the writes of an author. If there are none, list who has written."""
-        history, path = finder.history, finder.path
-        action = naming.by_author(history, path, *period)
-        if history.unknown:
-            why = next(iter(history.unknown.values()))
-            sessions = plural(len(history.unknown), "session")
-            warn(f"the clients of {sessions} in this period are unknown. {why or ''}".rstrip())
-        if action is not None:
-            return action
-        what = f"{period.author} has changed no znode at or below this path since {period.since}"
-        proposal = Proposal(None, OperatorError(what, path, code="no_change_recorded"))
+        """Return the writes of an author, or what the same command has meant before. If that is in
+        doubt, list who has written."""
+        history, path, (author, since, until) = finder.history, finder.path, period
+        mark = naming.last_undo(history, path, self.request.asked)
+        if again := naming.of_mark(history, mark) if mark else None:
+            since = Moment(again.newest.zxid + 1)
+        if again and not again.undone:
+            return again
+        action = naming.by_author(history, path, author, since, until)
+        if again and action:
+            what = f"this was already undone {again.undone}, and {author} has written here since"
+            proposal = Proposal(None, OperatorError(what, path, code="action_required"), [action])
+        elif meant := again or action:
+            return meant
+        else:
+            what = f"the history has no write of {author} at or below this path since {since}"
+            if history.unknown:
+                what += f", but {plural(len(history.unknown), 'session')} with unknown clients"
+            proposal = Proposal(None, OperatorError(what, path, code="no_change_recorded"))
         self._offer(finder, proposal)
         return self._pick(proposal)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Sequence
 from itertools import count, groupby
@@ -39,6 +38,8 @@ VALUE_LINES: Final = 10
 AUTHORS_SHOWN: Final = 2
 CONFLICTS_SHOWN: Final = 3
 """With these limits, an undo prints at most 40 lines. --plan has none."""
+JOINED_MAX: Final = 20
+"""The most ranges in a name that joins an author's actions. For more, --by is shorter."""
 CONFLICTS_WITH_STATES: Final = 100
 BYTES_OF_STATE: Final = 65_536
 """The limits of the states in JSON. Further conflicts have only their paths."""
@@ -78,18 +79,19 @@ def print_actions(path: str, found: FoundActions) -> None:
     terminal.say(f"recent actions at and below {path}:")
     groups = groupby(found.actions, lambda action: action.group)
     numbers = count(1)
-    for (author, is_routine), group in groups:
+    for (_, is_routine), group in groups:
         actions = list(group)
         clients = _clients([run.newest for action in actions for run in action.runs])
         own = [*actions, *(one for one in found.unlisted if one.group == actions[0].group)]
         since_ms = actions[0].oldest.time_ms - REPEAT_MS
-        firsts = [a.oldest.zxid for a in own if a.is_notable and a.newest.time_ms >= since_ms]
-        every = f" --by {shlex.quote(author)} --since {min(firsts):#x}" if firsts[1:] else ""
+        near = [one for one in own if one.is_notable and one.newest.time_ms >= since_ms]
+        names = ",".join(one.name for one in reversed(near))
+        every = f" together --action {names}" if near[1:] and names.count(",") < JOINED_MAX else ""
         print(printable(f"{'routine writes ' * is_routine}by {clients}:{every}"))
         for action in actions:
             where = f"{'at' if action.size == 1 else 'in'} {action.path}"
             what = f"{time_text(action.oldest.time_ms)} {action.summary} {where}{_note(action)}"
-            print(f"{next(numbers):3}. {printable(what)}: --action {action.name}")
+            print(f"{next(numbers):3}. {printable(what)}: --action {printable(action.name)}")
     missing = [plural(len(found.unlisted), "further action")] * bool(found.unlisted)
     if found.since_ms is not None:
         missing.append(f"actions before {time_text(found.since_ms)}")

@@ -16,8 +16,9 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.errors import assert_facts, assert_fails
 from tests.harness.waiting import until
 from tests.integration.backups.undoing import answering_on_terminal, interrupted_after, report_of
+from zkd.base.errors import Reason
 from zkd.ops.archive.history import Moment
-from zkd.ops.restore import live, naming
+from zkd.ops.restore import actions, finding, live, naming, reading, runs
 from zkd.testing import Server
 
 
@@ -30,6 +31,13 @@ def _server() -> Iterator[Server]:
 @pytest.fixture(scope="module", name="app")
 def _app(server):
     return login(server, "app")
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch):
+    """A busy machine can pause between two commands of a loop."""
+    for module in (actions, runs):
+        monkeypatch.setattr(module, "PAUSE_MS", 60_000)
 
 
 @pytest.fixture(name="undo")
@@ -143,7 +151,7 @@ def test_a_slow_mistake_is_offered_whole(server, app, undo, run_zkd, monkeypatch
         zxid = release.set(blanked, b"").mzxid
         release.delete(deleted)
     monkeypatch.setattr("zkd.ops.restore.actions.PAUSE_MS", -1)  # each pause is too long
-    (whole,) = re.findall(r"(?m)^by digest:release .*: (--by .*)", undo("/slow")[1])
+    (whole,) = re.findall(r"(?m)^by digest:release .*: together (--action .*)", undo("/slow")[1])
     text = undo("/slow", "--action", hex(zxid), "--plan")[1]
     assert_facts(text, "does not undo another action, which deleted 1 znode")
     assert (undo("/slow", *whole.split(), "--yes")[0], values(app, paths)) == (0, {b"good"})
@@ -276,10 +284,86 @@ def test_an_age_that_has_passed_the_mistake_still_finishes_it(server, app, undo,
     loop(server, app, "/aged", paths, "aged")
     arguments = "/aged", "--by", "digest:aged", "--since", "10m", "--yes"
     interrupt(undo, arguments, 1)
+    wider = "/aged", "--by", "digest:aged", "--since", app.set("/aged", b"").mzxid, "--yes"
+    assert_fails(undo(*wider), "no_change_recorded")
     by_author, now = naming.by_author, Moment(time_ms=app.set("/aged", b"").mtime)
     monkeypatch.setattr(naming, "by_author", lambda *given: by_author(*given[:3], now, Moment()))
     assert (undo(*arguments)[0], values(app, paths)) == (0, {b"good"})
     assert "already undone" in undo(*arguments)[1]
+
+
+def test_a_repeat_leaves_the_authors_corrected_write(server, app, undo, run_zkd):
+    paths = configs(app, "/fixed", 2)
+    loop(server, app, "/fixed", paths, "fixer")
+    arguments = "/fixed", "--by", "digest:fixer", "--since", "10m", "--yes"
+    assert undo(*arguments)[0] == 0
+    zxid = command(server, "fixer", lambda client: client.set(paths[0], b"fixed"))
+    refusal = writes_nothing(app, lambda: undo(*arguments))
+    assert_fails(refusal, "action_required", "already undone", f"--action digest:fixer@{zxid:#x}`")
+
+
+def test_a_mark_covers_only_what_was_undone(server, app, undo):
+    paths, script = configs(app, "/ends", 3), login(server, "ops")
+    first, _, last = (hex(script.set(path, b"bad").mzxid) for path in paths)
+    for name in (f"{first},{last}", f"{first}..{last}"):
+        assert "undid" in undo("/ends", "--action", name, "--yes")[1]
+    assert values(app, paths) == {b"good"}
+
+
+def test_an_undo_with_unknown_authors_is_not_finished(server, app, undo, monkeypatch):
+    paths = configs(app, "/unknown", 3)
+    zxids = loop(server, app, "/unknown", paths, "hidden")
+    arguments = "/unknown", "--by", "digest:hidden", "--since", "10m", "--yes", "--json"
+
+    def without_one(_, changes):
+        for change in (one for one in changes if one.zxid == zxids[1]):
+            change.caller, change.author_unknown = None, Reason("no_answer", "No answer.")
+        return changes
+
+    with monkeypatch.context() as patch:
+        patch.setattr(reading.HistoryReader, "completed", without_one)
+        report = report_of(undo(*arguments))
+    assert (report["changed"], report["exact"]) == (2, False)
+    assert (undo(*arguments)[0], values(app, paths)) == (0, {b"good"})
+
+
+def test_an_interrupted_undo_does_not_answer_for_a_new_deletion(server, app, undo):
+    paths = configs(app, "/anew", 3)
+    command(server, "ops", lambda client: client.delete("/anew", recursive=True))
+    name = report_of(undo("/anew", "--plan", "--json"))["action"]
+    interrupt(undo, ("/anew", "--yes"), 2)
+    assert undo("/", "--action", name, "--yes")[0] == 0
+    zxid = command(server, "bob", lambda client: client.delete("/anew", recursive=True))
+    assert_fails(undo("/anew", "--yes"), "action_required", f"..{zxid:#x}`")
+    assert not app.exists(paths[0])
+
+
+def test_a_loops_name_leaves_out_an_application_that_connected_meanwhile(server, app, undo):
+    paths, status = configs(app, "/mixed", 9), app.create("/mixed/status")
+    late = login(server, "")
+    for number, path in enumerate(paths):
+        command(server, "", lambda client, path=path: client.set(path, b"bad"))
+        if number > 3:
+            late.set(status, b"up")
+    name = report_of(undo("/mixed", "--json"))["actions"][0]["action"]
+    assert undo("/mixed", "--action", name, "--yes")[0] == 0
+    assert (values(app, paths), values(app, [status])) == ({b"good"}, {b"up"})
+
+
+def test_a_single_delete_before_a_deleteall_stays(server, app, undo):
+    old, kept = configs(app, "/single", 2)
+    command(server, "", lambda client: client.delete(old))
+    command(server, "", lambda client: client.delete("/single", recursive=True))
+    assert_facts(undo("/single", "--yes")[1], "undid", "a part of a larger action")
+    assert (app.exists(old), values(app, [kept])) == (None, {b"good"})
+
+
+def test_time_does_not_make_an_applications_write_the_mistake(server, app, undo, monkeypatch):
+    monkeypatch.setattr(finding, "REPEAT_MS", -1)
+    configs(app, "/late", 2)
+    command(server, "ops", lambda client: client.delete("/late", recursive=True))
+    app.set(app.create("/late"), b"up")
+    assert_fails(undo("/late", "--yes"), "action_required", "deleted 5 znodes")
 
 
 def test_a_lost_terminal_does_not_end_the_writes(server, app, undo, monkeypatch):

@@ -7,9 +7,11 @@ batches of an import, the attempts of a recursive delete, or all writes of an un
 from __future__ import annotations
 
 import posixpath
+from bisect import bisect, bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import takewhile
 from typing import Final
 
 from zkd.base.units import plural
@@ -17,8 +19,8 @@ from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import time_text
 from zkd.ops.restore.marks import Mark, Marks
 from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Run, RunPage, is_routine
-from zkd.ops.restore.selection import RANGES_MAX, WriteRange, author_of
-from zkd.tree.paths import is_below, upwards
+from zkd.ops.restore.selection import WriteRange, author_of, author_of_caller
+from zkd.tree.paths import upwards
 
 REPEAT_MS: Final = 600_000
 """The longest pause between two attempts of a recursive delete."""
@@ -39,13 +41,15 @@ _VERBS: Final = {
 @dataclass(frozen=True)
 class Action:
     """Runs that are undone together, the newest first. `ranges` select their writes, and `name` is
-    the text for these ranges. `marks` has the undos since the action began."""
+    the text for these ranges. `marks` has the undos since the action began. `unknown` says why
+    writes that the ranges may select are missing."""
 
     runs: Sequence[Run]
     ranges: Sequence[WriteRange]
     name: str
     marks: Marks = field(default_factory=Marks)
     is_routine: bool = False
+    unknown: str | None = None
 
     @cached_property
     def zxids(self) -> frozenset[int]:
@@ -81,19 +85,15 @@ class Action:
     @cached_property
     def undos(self) -> list[Mark]:
         """The undos that concern writes of this action, the newest first."""
-        marks = (mark for mark in self.marks.valid if mark.overlaps(self.path))
-        ends = [change for run in self.runs for change in (run.newest, run.oldest)]
-        return [mark for mark in marks if self._has_first_of(mark) or any(map(mark.includes, ends))]
-
-    def _has_first_of(self, mark: Mark) -> bool:
-        return any(writes.first in self.zxids for writes in mark.ranges)
+        later = takewhile(lambda mark: mark.zxid > self.oldest.zxid, self.marks.valid)
+        marks = (mark for mark in later if mark.overlaps(self.path))
+        return [mark for mark in marks if any(map(mark.touches, self.runs))]
 
     @cached_property
     def undone(self) -> Mark | None:
         """The last undo, if finished undos cover the whole action."""
-        done = [mark for mark in self.undos if mark.is_finished]
-        is_covered = done and all(any(_covers(mark, run) for mark in done) for run in self.runs)
-        return done[0] if is_covered else None
+        is_covered = all(any(mark.covers(run) for mark in self.undos) for run in self.runs)
+        return next(mark for mark in self.undos if mark.is_finished) if is_covered else None
 
     @cached_property
     def path(self) -> str:
@@ -133,12 +133,6 @@ class Action:
             for op, entry in run.entries.items():
                 if op in ops or not ops:
                     yield from entry.zxids
-
-
-def _covers(mark: Mark, run: Run) -> bool:
-    paths = (path for entry in run.entries.values() for path in entry.zxids)
-    has_ends = mark.includes(run.oldest) and mark.includes(run.newest)
-    return has_ends and all(is_below(path, mark.path) for path in paths)
 
 
 class _Group:
@@ -194,18 +188,17 @@ def actions_of(page: RunPage, marks: Marks) -> list[Action]:
     with_multis = {run.session for run in page.runs if run.has_multi}
     for run in page.runs:
         author, own = author_of(run.newest), of_session.pop(run.session, None)
-        is_undo = marks.is_restored(run.newest)
+        is_undo, is_only = marks.is_restored(run.newest), page.activity[run.session] == 1
         is_apart = is_undo or not run.session or is_routine([run])
-        is_command = run.is_first and page.activity[run.session] == 1
         group = own if is_undo else None
         if not is_apart:
             own = own if own and own.runs[-1].number + 1 == run.number else None
-            near = own or (loops.get(author) if is_command else None)
+            near = own or (loops.get(author) if is_only and run.is_first else None)
             if near and near.continues(run, uses_multis=run.session in with_multis):
                 group = near
             elif run.is_deletion:
                 later = filter(None, map(deletions.get, upwards(run.entries[DELETE].path())))
-                attempts = (one for one in later if one is own or page.activity[run.session] == 1)
+                attempts = (one for one in later if one is own or is_only)
                 group = next((one for one in attempts if one.repeats_deletion(run)), None)
         if group is None:
             groups.append(group := _Group())
@@ -216,22 +209,36 @@ def actions_of(page: RunPage, marks: Marks) -> list[Action]:
             loops[author] = group
         if run.is_deletion and not is_apart:
             deletions[run.entries[DELETE].path()] = group
-    actions = (_action(group.runs, page, marks) for group in groups)
+    callers = filter(None, (run.oldest.caller for run in page.runs))
+    starts = sorted({(author_of_caller(caller), caller.first) for caller in callers})
+    actions = (_action(group.runs, page, marks, starts) for group in groups)
     return [action for action in actions if action.counts]
 
 
-def _action(runs: list[Run], page: RunPage, marks: Marks) -> Action:
+def _action(runs: list[Run], page: RunPage, marks: Marks, starts: list[tuple[str, int]]) -> Action:
+    """`starts` has the author and the first write of each connection, in order."""
+    newest, author = runs[0].newest, author_of(runs[0].newest)
     spans: dict[int, tuple[int, int]] = {}
     for run in runs:
         spans[run.session] = run.oldest.zxid, spans.get(run.session, (0, run.newest.zxid))[1]
     ranges = sorted(WriteRange(*span, hex(session)) for session, span in spans.items())
-    newest = runs[0].newest
-    loop = WriteRange(ranges[0].first, newest.zxid, author_of(newest), only_new=True)
     if len(ranges) > RANGES_SPELLED:
-        selected = {run for run in page.runs if loop.includes(run.oldest)}
-        ranges = [loop] if selected == set(runs) or len(ranges) > RANGES_MAX else ranges
+        ranges = _as_loops(ranges, author, starts)
     name = ",".join(str(writes._replace(by="")) for writes in ranges)
     is_small = sum(run.count for run in runs) < SMALL
     is_busy = page.activity[newest.session] - len(runs) > BUSY_RUNS
     is_steady = not newest.session or (is_small and is_busy) or is_routine(runs)
     return Action(runs, ranges, name, marks, is_steady)
+
+
+def _as_loops(
+    own: list[WriteRange], author: str, starts: list[tuple[str, int]]
+) -> list[WriteRange]:
+    """Return fewer ranges for the same writes. A range of new connections must have no other one,
+    so the list is halved until that holds."""
+    loop = WriteRange(own[0].first, max(writes.last for writes in own), author, only_new=True)
+    begun = starts[bisect_left(starts, (author, loop.first)) : bisect(starts, (author, loop.last))]
+    if len(own) == 1 or [first for _, first in begun] == [writes.first for writes in own]:
+        return own if len(own) == 1 else [loop]
+    halves = own[: len(own) // 2], own[len(own) // 2 :]
+    return [writes for half in halves for writes in _as_loops(half, author, starts)]

@@ -88,81 +88,90 @@ class Finder:
         if not (spans := history.timeline.spans()):
             where = history.timeline.store.where
             raise OperatorError("the history is empty", where, "restore from a backup")
-        if (mark := naming.last_undo(history, path)) and not mark.is_finished:
-            return Proposal(naming.of_mark(history, mark))
         changes = history.of_znode(path)
-        last = next((one for one in changes if not history.marks(one.zxid).is_restored(one)), None)
+        last = next((c for c in changes if c.session not in history.marks(c.zxid).of_session), None)
+        if (again := self._again(last)) is not None:
+            return again
         if last is None:
             since = time_text(spans[-1].first_ms) + ", and has a gap before" * (len(spans) > 1)
             what = f"the history has no change of this znode itself since {since}"
             return self._doubt(what, code="no_change_recorded")
         if last.op == CREATE:
-            return self._of_creation(last)
+            if deletions := [one for one in self._recent.actions if path in one.paths(DELETE)]:
+                what = f"this znode was deleted, and created again at {last.zxid:#x}"
+                return self._doubt(what, deletions[0], code="node_exists")
+            what = f"this znode itself has not changed since its creation at {last.zxid:#x}"
+            return self._doubt(what, code="nothing_to_undo")
         if last.op not in (DELETE, SET_DATA, SET_ACL):
             what = "a change of the ensemble's members cannot be undone"
             raise OperatorError(what, path, "see `zkd ensemble`", code="nothing_to_undo")
-        is_command = last.caller is not None and last.caller.first == last.zxid
-        most = CHANGES_GLANCED_AT if is_command and last.op != DELETE else CHANGES_SEARCHED
-        found = self._search(most, last)
+        return self._of_change(last)
+
+    def _again(self, last: HistoryEntry | None) -> Proposal | None:
+        """The proposal if the command repeats an undo. `last` is a client's last change."""
+        if (mark := naming.last_undo(self.history, self.path)) is None:
+            return None
+        is_same, since = mark.asked == "", last and last.zxid > mark.zxid
+        if not (is_same or since) or not (action := naming.of_mark(self.history, mark)):
+            return None
+        if not action.undone or not (last and since):
+            return Proposal(action) if is_same else None
+        is_new = last.caller is not None and last.caller.first > mark.zxid
+        is_author = is_new and author_of(last) == author_of(action.newest)
+        if is_author or last.session == action.newest.session or action.marks.is_restored(last):
+            return None
+        return self._doubt(f"this was already undone {mark}, and the znode was written since")
+
+    def _of_change(self, last: HistoryEntry) -> Proposal:
+        is_command = last.op != DELETE and last.caller and last.caller.first == last.zxid
+        found = self._search(CHANGES_GLANCED_AT if is_command else CHANGES_SEARCHED, last)
         whole = next((one for one in found.actions if last.zxid in one.zxids), None)
         if whole is None and (found.since_ms or 0) < last.time_ms:
-            raise ephemeral_error(path)
+            raise ephemeral_error(self.path)
         if whole is None:
             return self._doubt("clients have written much below this znode since its last change")
+        final, *earlier = [run for run in whole.runs if run.is_deletion] or whole.runs
+        is_repeated = last.op == DELETE and any(run.count > 1 for run in earlier)
         action = whole
-        if last.op != DELETE:
-            action = naming.named(history, path, [WriteRange(last.zxid, last.zxid)])
-        if action.undone is not None:
-            return Proposal(action)
-        since_ms = -math.inf if whole.is_routine else last.time_ms - REPEAT_MS
-        others = (self._recent if whole.is_routine else found).actions
-        others = [one for one in others if one.newest.time_ms >= since_ms]
-        others = [one for one in others if last.zxid not in one.zxids]
-        return self._judged(action, whole, sorted(others, key=lambda one: -one.size))
-
-    def _judged(self, action: Action, whole: Action, others: list[Action]) -> Proposal:
-        """Decide whether `action` is evident. `whole` includes it, and `others` are recent."""
-        last, path = action.newest, self.path
-        for other in others:
-            is_undone = other.undone and not other.is_undo and path in other.paths()
-            if is_undone and not _repeats(last, other):
-                what = f"this was already undone {other.undone}, and the znode was written since"
-                return self._doubt(what, action)
-        others = [one for one in others if one.is_notable]
-        attempts = [run for run in whole.runs if run.is_deletion]
-        if last.op == DELETE and len(attempts) > 1 and any(run.count > 1 for run in attempts):
-            final = WriteRange(attempts[0].oldest.zxid, last.zxid)
-            what = "this deletion seems to continue an earlier one"
-            return self._doubt(what, whole, naming.named(self.history, path, [final]))
+        if last.op != DELETE or (earlier and final.count > 1) or is_repeated:
+            first = final.oldest.zxid if last.op == DELETE else last.zxid
+            action = naming.named(self.history, self.path, [WriteRange(first, last.zxid)])
         own = set(action.paths())
-        if (last.op == SET_ACL or last.cause == MULTI) and not own.issuperset(whole.paths()):
+        if action.undone is not None:
+            return Proposal(whole if whole.undone else action)
+        if is_repeated:
+            return self._doubt("this deletion seems to continue an earlier one", whole, action)
+        is_batch = last.op == SET_ACL or (last.op == SET_DATA and last.cause == MULTI)
+        if is_batch and not own.issuperset(whole.paths()):
             return self._doubt("this change is part of a larger action", whole, action)
-        if last.op != DELETE or last.by_server:
-            rivals = [one for one in others if self._has_left_a_loss(one, last)]
-            if rivals:
-                return self._doubt("a client has also deleted znodes here", *rivals, action)
-        is_application = last.op != DELETE and not whole.runs[-1].is_first
-        related = (one for one in others if is_application or not own.issuperset(one.paths()))
+        (node,) = self.present([self.path])
+        created = node and next(self.history.of_znode(self.path, long_at(node.stat, CZXID)), None)
+        is_blank = isinstance(created, HistoryEntry) and not created.size
+        others = [one for one in found.actions if one.newest.time_ms >= last.time_ms - REPEAT_MS]
+        if whole.is_routine or (is_blank and not is_command):  # an application reacts at any time
+            others = self._recent.actions
+        others = [one for one in others if one.is_notable and last.zxid not in one.zxids]
+        others.sort(key=lambda one: -one.size)
+        if losses := self._losses(others, last, is_blank=is_blank):
+            return self._doubt("a client has also deleted znodes here", *losses, action)
+        may_follow = last.op != DELETE and not whole.runs[-1].is_first
+        related = (one for one in others if may_follow or not own.issuperset(one.paths()))
         return Proposal(action, None, list(islice(related, LARGEST)))
 
-    def _has_left_a_loss(self, other: Action, last: HistoryEntry) -> bool:
-        """Whether an action has deleted what is still missing, or was only created again empty."""
-        deleted = list(islice(other.paths(DELETE), PATHS_PROBED))
-        (node,) = self.present([self.path])
-        if self.path in deleted and node is not None:
-            creation = next(self.history.of_znode(self.path, long_at(node.stat, CZXID)), None)
-            if creation is not None and not creation.size:
-                return True
-        is_deliberate = len(deleted) == 1 and other.newest.zxid < last.zxid and not last.by_server
-        return not is_deliberate and None in self.present(deleted)
-
-    def _of_creation(self, creation: HistoryEntry) -> Proposal:
-        deletions = [one for one in self._recent.actions if self.path in one.paths(DELETE)]
-        if not deletions:
-            what = f"this znode itself has not changed since its creation at {creation.zxid:#x}"
-            return self._doubt(what, code="nothing_to_undo")
-        what = f"this znode was deleted, and created again at {creation.zxid:#x}"
-        return self._doubt(what, deletions[0], code="node_exists")
+    def _losses(self, others: list[Action], last: HistoryEntry, *, is_blank: bool) -> list[Action]:
+        """The actions that have deleted what is still missing, or this znode if it was only
+        created again empty. An earlier single delete is taken to be deliberate."""
+        deleted = [(one, list(islice(one.paths(DELETE), PATHS_PROBED))) for one in others]
+        deleted = [pair for pair in deleted if pair[1] and (last.op != DELETE or last.by_server)]
+        return [
+            one
+            for one, paths in deleted[:LISTED]
+            if (is_blank and self.path in paths)
+            or (
+                (paths[1:] or one.newest.zxid > last.zxid or last.by_server)
+                and None in self.present(paths)
+            )
+        ]
 
     def _doubt(self, what: str, *related: Action, code: str = "action_required") -> Proposal:
         return Proposal(None, OperatorError(what, self.path, code=code), related[: LARGEST + 1])
@@ -178,11 +187,10 @@ class Finder:
         largest = sorted((one for one in found.actions if one.is_notable), key=lambda a: -a.size)
         meant = [*filter(None, [proposal.action]), *proposal.related, *largest[:LARGEST]]
         chosen = {one.name: one for one in (*meant, *sorted(chain(*latest), key=_order))}
-        places = {group: place for place, group in enumerate(groups)}
+        listed = islice(chosen.values(), ABOVE_PLAN if proposal.action else LISTED)
         actions = sorted(
-            islice(chosen.values(), ABOVE_PLAN if proposal.action else LISTED), key=_order
+            listed, key=lambda one: (_order(groups.get(one.group, [one])[0]), _order(one))
         )
-        actions.sort(key=lambda action: places.get(action.group, 0))
         names = {action.name for action in actions}
         unlisted = [one for one in found.actions if not (one.is_routine or one.name in names)]
         return FoundActions(actions, found.since_ms, unlisted)
@@ -231,13 +239,6 @@ def ephemeral_error(path: str, mend: str = "its client must write it again") -> 
     return OperatorError(
         "an ephemeral znode cannot be restored", path, mend, code="ephemeral_znode"
     )
-
-
-def _repeats(change: HistoryEntry, undone: Action) -> bool:
-    """Whether the author of an undone action has made a change since, as a new mistake."""
-    is_new = change.caller is not None and change.caller.first > undone.newest.zxid
-    is_same_author = author_of(change) == author_of(undone.newest)
-    return change.session == undone.newest.session or (is_new and is_same_author)
 
 
 def _order(action: Action) -> tuple[bool, bool, int]:

@@ -84,7 +84,7 @@ class Request:
     """The server and the subtree that are restored, and the options of `zkd restore`.
     `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
     plan only describes the replacement of a stopped server's files. `is_undo`: the command is
-    `zkd undo`."""
+    `zkd undo`. `asked`: see `Mark`."""
 
     server: Config
     below: str
@@ -94,6 +94,7 @@ class Request:
     keeps_types: bool = False
     is_sent: bool = True
     is_undo: bool = False
+    asked: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +192,10 @@ class LiveRestore:
         OperatorError."""
         request, plan, past = self.request, self.plan, self.past.reader
         server, counts = request.server, plan.counts
+        ranges = (WriteRange(past.zxid + 1, self.began, EVERYONE),)
+        mark = Mark(request.below, ranges, self.session.id, user())
+        if request.is_undo and plan.size:
+            self.leave(mark)
         write(self.session, server, plan, past, progress)
         if plan.size and not request.only_missing:
             leaves = _not_left_over(plan, self.began)
@@ -201,8 +206,7 @@ class LiveRestore:
                 write(self.session, server, rest, past, progress)
             counts = counts + rest.counts
             if request.is_undo:
-                ranges = (WriteRange(past.zxid + 1, self.began, EVERYONE),)
-                self.leave(Mark(request.below, ranges, self.session.id, user(), is_finished=True))
+                self.leave(replace(mark, is_finished=True))
         try:
             span = server, request.below, self.began, self.session.zxid
             paths = {change.path for change in aftermath.writes_since(*span, self.session.id)}

@@ -10,12 +10,13 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, fields
 from typing import Final
 
 from zkd.base.errors import BAD_JSON
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import time_text
+from zkd.ops.restore.runs import Run
 from zkd.ops.restore.selection import EVERYONE, WriteRange
 from zkd.tree import acl as acls
 from zkd.tree import rewrite
@@ -32,8 +33,9 @@ class Mark:
     """One undo of the writes in `ranges` at and below `path`.
 
     `session` sends its writes, and `by` names its user. `choices` is a `Choices.digest`. An undo is
-    not finished if it was interrupted, or if its user lacked a permission. The history adds the
-    last two fields.
+    not finished if it was interrupted, if its user lacked a permission, or if an author was
+    unknown. `action` is the name of the ranges. `asked` has the options that have led to it, if
+    they could lead to another action later. The history adds the last two fields.
     """
 
     path: str
@@ -42,6 +44,8 @@ class Mark:
     by: str
     choices: str = ""
     is_finished: bool = False
+    action: str = ""
+    asked: str | None = None
     zxid: int = 0
     time_ms: int = 0
 
@@ -50,17 +54,11 @@ class Mark:
 
     def parts(self) -> list[bytes]:
         """The writes (zkd/tree/rewrite.py) that put this mark into the history."""
-        fields = {
-            "path": self.path,
-            "ranges": self.ranges,
-            "session": self.session % (1 << 64),
-            "by": self.by,
-            "choices": self.choices,
-            "finished": self.is_finished,
-        }
+        own = asdict(self) | {"session": self.session % (1 << 64)}
+        del own["zxid"], own["time_ms"]
         path = f"{PARENT}/undo-{secrets.token_hex(8)}"  # no client's znode is in the way
         acl = acls.compact(acls.encode([(0, _SCHEME, "")]))
-        return [rewrite.create(path, json.dumps(fields).encode(), acl), rewrite.delete(path)]
+        return [rewrite.create(path, json.dumps(own).encode(), acl), rewrite.delete(path)]
 
     @classmethod
     def of(cls, change: HistoryEntry) -> Mark | None:
@@ -69,15 +67,24 @@ class Mark:
             return None
         try:
             own = json.loads(change.data or b"")
-            ranges = tuple(WriteRange(*fields) for fields in own["ranges"])
-            head = own["path"], ranges, own["session"], own["by"], own["choices"], own["finished"]
+            own["ranges"] = tuple(WriteRange(*writes) for writes in own["ranges"])
+            known = {field.name: own[field.name] for field in fields(cls) if field.name in own}
+            return cls(**known, zxid=change.zxid, time_ms=change.time_ms)
         except BAD_JSON:
             return None
-        return cls(*head, change.zxid, change.time_ms)
 
-    def includes(self, change: HistoryEntry) -> bool:
-        """Whether a change is among the ranges, regardless of its path."""
-        return any(writes.includes(change) for writes in self.ranges)
+    def touches(self, run: Run) -> bool:
+        """Whether a range has writes of a run, regardless of their paths."""
+        return any(
+            own.includes(run.oldest) or own.includes(run.newest) or own.first in run.zxids
+            for own in self.ranges
+        )
+
+    def covers(self, run: Run) -> bool:
+        """Whether this undo has taken back all of a run."""
+        paths = (path for entry in run.entries.values() for path in entry.zxids)
+        has_ends = any(own.includes(run.oldest) and own.includes(run.newest) for own in self.ranges)
+        return self.is_finished and has_ends and all(is_below(path, self.path) for path in paths)
 
     def overlaps(self, path: str) -> bool:
         return is_below(path, self.path) or is_below(self.path, path)
@@ -98,6 +105,10 @@ class Marks:
         """The last mark of each undo."""
         self.valid: list[Mark] = []
         """The undos that were not taken back, the newest first."""
+        self.add(newest_first)
+
+    def add(self, newest_first: Iterable[Mark]) -> None:
+        """Add marks that are older than the known ones."""
         for mark in newest_first:
             is_last = self.of_session.setdefault(mark.session, mark) is mark
             if is_last and not any(later.reverts(mark) for later in self.valid):

@@ -15,12 +15,12 @@ from zkd.ops.restore.actions import REPEAT_MS, Action, actions_of
 from zkd.ops.restore.marks import Mark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, Position, RunPage
-from zkd.ops.restore.selection import EVERYONE, WriteRange, author_of
+from zkd.ops.restore.selection import WriteRange, author_of
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import ROOT, is_below
 
 REMEMBERED_MS: Final = 86_400_000
-"""For this long, a command without an action's name means what its last run has meant."""
+"""For this long, the same command means the action that it has meant before."""
 NEAR_MS: Final = 3 * PAUSE_MS
 """A slow mistake falls into several actions, which are usually not further apart than this."""
 CHANGES_AROUND: Final = 500_000
@@ -46,39 +46,29 @@ def named(
 def by_author(
     history: HistoryReader, path: str, author: str, since: Moment, until: Moment
 ) -> Action | None:
-    """Return the writes of an author in a period; None if there are none. An age selects a later
-    period at each run, so the writes of an unfinished undo of that author are added."""
+    """Return the writes of an author in a period; None if there are none."""
     earliest = -math.inf if since.time_ms is None else since.time_ms
     latest = math.inf if until.time_ms is None else until.time_ms
     writes = WriteRange(since.zxid or 1, MAX_ZXID if until.zxid is None else until.zxid, author)
-    action = _selected(history, path, [writes], "", lambda _: None, (earliest, latest))
-    mark = last_undo(history, path)
-    if mark is not None and [own.by for own in mark.ranges] == [author]:
-        if action is None and mark.is_finished:
-            return of_mark(history, mark)
-        if not mark.is_finished:
-            last = max(mark.ranges[0].last, action.newest.zxid if action else 0)
-            first = min(mark.ranges[0].first, action.oldest.zxid if action else MAX_ZXID)
-            return named(history, path, [WriteRange(first, last, author)])
-    if action is None:
+    if not (action := _selected(history, path, [writes], "", lambda _: None, (earliest, latest))):
         return None
     writes = WriteRange(action.oldest.zxid, action.newest.zxid, author)
     return replace(action, ranges=[writes], name=str(writes))
 
 
-def last_undo(history: HistoryReader, path: str) -> Mark | None:
-    """The last recent undo of an action for which this path was given."""
+def last_undo(history: HistoryReader, path: str, asked: str | None = None) -> Mark | None:
+    """The last recent undo of an action that was given this path, and these options if any."""
     since_ms = history.timeline.opened_ms - REMEMBERED_MS
     marks = history.marks(history.zxid_before(since_ms)).valid
-    own = (mark for mark in marks if mark.path == path and mark.ranges[0].by != EVERYONE)
+    own = (one for one in marks if one.action and one.path == path and asked in (None, one.asked))
     return next((mark for mark in own if mark.time_ms >= since_ms), None)
 
 
-def of_mark(history: HistoryReader, mark: Mark) -> Action:
-    """Return the action that an undo has named."""
-    is_implied = [own.only_new or own.by.startswith("0x") for own in mark.ranges]
-    ranges = [own._replace(by="") if all(is_implied) else own for own in mark.ranges]
-    return named(history, mark.path, ranges)
+def of_mark(history: HistoryReader, mark: Mark) -> Action | None:
+    """Return the action that an undo has named; None if it has left the history."""
+    if min(mark.ranges).first <= history.timeline.spans()[-1].first:
+        return None
+    return _selected(history, mark.path, mark.ranges, mark.action, lambda _: None)
 
 
 def left_out(
@@ -162,11 +152,15 @@ def _selected(
     author of the mistake."""
     after, upto = min(own.first for own in ranges) - 1, max(own.last for own in ranges)
     page, given = RunPage(Position(upto, {}), math.inf), {own.by for own in ranges}
-    is_whole, marks = True, history.marks(MAX_ZXID)
+    is_whole, unknown, marks = True, None, history.marks(MAX_ZXID)
+    needs_authors = not all(by.startswith("0x") for by in given)
     for changes, part in history.backwards(path, after, upto, period[0]):
         check(page.count)
+        for one in changes if needs_authors else ():
+            if one.author_unknown and one.time_ms <= period[1]:
+                unknown = f"writes of unknown authors stay. {one.author_unknown}"
         changes = [one for one in changes if any(own.includes(one) for own in ranges)]
-        marks = history.marks(part.after) if changes else marks
+        history.marks(part.after if changes else MAX_ZXID)
         changes = [
             one
             for one in changes
@@ -184,7 +178,7 @@ def _selected(
     oldest.is_complete = is_whole
     last = page.runs[0].newest.zxid
     ranges = [own._replace(last=min(own.last, last)) for own in ranges if own.first <= last]
-    action = Action(page.runs, ranges, name, marks)
+    action = Action(page.runs, ranges, name, marks, unknown=unknown)
     return action if action.counts else None
 
 

@@ -36,7 +36,7 @@ class HistoryReader:
         """The sessions whose clients no member has named, each with the reason."""
         self._server = server
         self._late: set[str] = set()
-        self._marks: list[Mark] = []
+        self._marks = Marks()
         self._marks_above = timeline.committed
 
     def backwards(
@@ -90,9 +90,9 @@ class HistoryReader:
             # Without the ends of sessions, which `finder` would decode in every segment.
             bodies = [body for one in segments for body in one.containing([f"{PARENT}/".encode()])]
             changes = finder.changes(Segment.of(after, bodies)) if bodies else ()
-            self._marks += [mark for change in changes if (mark := Mark.of(change))][::-1]
+            self._marks.add([mark for change in changes if (mark := Mark.of(change))][::-1])
             self._marks_above = after
-        return Marks(self._marks)
+        return self._marks
 
     def completed(self, changes: list[HistoryEntry]) -> list[HistoryEntry]:
         """Return the changes with the clients that only other members have recorded so far."""

@@ -232,8 +232,8 @@ class Reversal:
         trees = (ScratchTree(self._db, name) for name in ("now", "wanted", "newer", "older"))
         now, wanted, newer, older = trees
         result = Merge(action.path, now, wanted, newer, older, action.undone)
-        if self._sequel.has_gap or not action.is_complete:
-            result.remains.gap = _LATER_GAP if action.is_complete else _GAP
+        gap = _LATER_GAP if self._sequel.has_gap else None
+        result.remains.gap = action.unknown or (gap if action.is_complete else _GAP)
         merger = _Merger(result, present, self._settings, choices.deciding(), self._sequel)
         own_sessions = {run.newest.header.session for run in action.runs}
         for path, trace in self.traces():

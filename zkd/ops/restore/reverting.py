@@ -123,11 +123,12 @@ class LiveUndo(live.LiveRestore):
         """Write the plan between two marks. Raises OperatorError."""
         action, path = self.undo.reversal.action, self.request.below
         mark = Mark(path, tuple(action.ranges), self.session.id, live.user(), self.choices.digest)
+        mark = replace(mark, action=action.name, asked=self.request.asked)
         if self.plan.size:
             self.leave(mark)
         outcome = self._write(progress)
         is_meant = action.undos or (self.is_confirmed and not self.plan.omitted)
-        if self.plan.size or (is_meant and self.merge.undone is None):
+        if not action.unknown and (self.plan.size or (is_meant and self.merge.undone is None)):
             self.leave(replace(mark, is_finished=True))
         return outcome
 

@@ -182,7 +182,15 @@ def make(call: Call, wish: Wish) -> PlannedUndo:
         missing = {reason: count for (reason, is_missing), count in unwritten.items() if is_missing}
         is_finished = all(reason == OMITTED for reason, _ in unwritten)
         is_recorded = plan.writes or (action.undos and is_finished and merge.undone is None)
-        mark = Mark(wish.path, tuple(action.ranges), 0, _user(call), choices.digest, is_finished)
+        mark = Mark(
+            wish.path,
+            tuple(action.ranges),
+            0,
+            _user(call),
+            choices.digest,
+            is_finished,
+            action.name,
+        )
         fields = _remains(call, merge, is_visible) | _conflicts(call, merge, conflicts)
         fields |= {
             "summary": action.summary,
