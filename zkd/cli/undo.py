@@ -22,7 +22,7 @@ from zkd.ops.restore import live, undoing
 from zkd.ops.restore.live import Preview, Request
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.selection import EVERYONE, WriteRange, read_author
-from zkd.ops.restore.sequel import Choices
+from zkd.ops.restore.sequel import ConflictChoices
 from zkd.plugins.trees import require_data
 
 
@@ -141,7 +141,7 @@ def undo(
         asked=None if action else " ".join([by or "", *(t[0] for t in (since, until) if t)]),
     )
     if moment is None:
-        choices = Choices(frozenset(taken))
+        choices = ConflictChoices(frozenset(taken))
         ActionUndo(request, plan, yes, as_json, choices, conflicts is None).run(action or period)
         return
     require_data(request.server)

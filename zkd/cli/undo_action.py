@@ -29,7 +29,7 @@ from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.remains import EPHEMERAL
 from zkd.ops.restore.reversal import Merge, PartOfMulti
 from zkd.ops.restore.selection import EVERYONE, WriteRange
-from zkd.ops.restore.sequel import Choices, Conflict
+from zkd.ops.restore.sequel import Conflict, ConflictChoices
 from zkd.plugins.trees import require_data
 from zkd.storage.treefile.named import node_at
 
@@ -79,9 +79,9 @@ class ActionUndo:
     plan: bool
     yes: bool
     as_json: bool
-    given: Choices
+    given: ConflictChoices
     asks_of_conflicts: bool
-    _choices: Choices = field(default_factory=Choices)
+    _choices: ConflictChoices = field(default_factory=ConflictChoices)
     _offered: FoundActions | None = None
     _left_out: Sequence[Action] = ()
 
@@ -248,7 +248,7 @@ class ActionUndo:
                     older = self._ask_for_older(merge, undecided) if asks else []
                 if not (older or (asks and merge.undone)):
                     return None if self.plan else _Essence.of(preview.plan, merge)
-            self._choices, has_asked = Choices(self._choices.older.union(older)), True
+            self._choices, has_asked = ConflictChoices(self._choices.older.union(older)), True
 
     def _report_undone(self, action: Action, preview: Preview, merge: Merge) -> None:
         plan = preview.plan

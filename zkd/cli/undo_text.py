@@ -22,7 +22,7 @@ from zkd.ops.client.text import data_object
 from zkd.ops.reasons import reason_fields
 from zkd.ops.restore.actions import REPEAT_MS, Action
 from zkd.ops.restore.finding import FoundActions
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.merging import State
 from zkd.ops.restore.reversal import Merge
 from zkd.ops.restore.selection import author_of, host_of
@@ -177,7 +177,7 @@ def action_object(action: Action) -> dict[str, Any]:
     }
 
 
-def mark_object(mark: Mark | None) -> dict[str, str] | None:
+def mark_object(mark: UndoMark | None) -> dict[str, str] | None:
     return {"by": mark.by, "time": time_text(mark.time_ms)} if mark else None
 
 

@@ -185,7 +185,7 @@ def test_the_undo_of_a_value_keeps_the_acl(browser: Browser, server: testing.Ser
     client = server.client(**DEPLOY)
     client.create("/key", b"first", PUBLISHED)
     client.set("/key", b"typo")
-    server.client(auth_data=[("digest", "ops:secret")]).set_acls("/key", STAFF)
+    client.set_acls("/key", STAFF)
     with contextlib.closing(Tab(browser, port_of(server))) as tab:
         tab.open("tree", path="/key", tab="changes")
         tab.button("Sign in").first.click()

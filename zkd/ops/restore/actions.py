@@ -17,7 +17,7 @@ from typing import Final
 from zkd.base.units import plural
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import time_text
-from zkd.ops.restore.marks import Mark, Marks
+from zkd.ops.restore.marks import UndoMark, UndoMarks
 from zkd.ops.restore.runs import CREATE, DELETE, SET_ACL, SET_DATA, Run, RunPage, is_routine
 from zkd.ops.restore.selection import WriteRange, author_of, author_of_caller
 from zkd.tree.paths import upwards
@@ -47,7 +47,7 @@ class Action:
     runs: Sequence[Run]
     ranges: Sequence[WriteRange]
     name: str
-    marks: Marks = field(default_factory=Marks)
+    marks: UndoMarks = field(default_factory=UndoMarks)
     is_routine: bool = False
     unknown: str | None = None
 
@@ -83,14 +83,14 @@ class Action:
         return not is_known and self.counts.keys() != {CREATE}
 
     @cached_property
-    def undos(self) -> list[Mark]:
+    def undos(self) -> list[UndoMark]:
         """The undos that concern writes of this action, the newest first."""
         later = takewhile(lambda mark: mark.zxid > self.oldest.zxid, self.marks.valid)
         marks = (mark for mark in later if mark.overlaps(self.path))
         return [mark for mark in marks if any(map(mark.touches, self.runs))]
 
     @cached_property
-    def undone(self) -> Mark | None:
+    def undone(self) -> UndoMark | None:
         """The last undo, if finished undos cover the whole action."""
         is_covered = all(any(mark.covers(run) for mark in self.undos) for run in self.runs)
         return next(mark for mark in self.undos if mark.is_finished) if is_covered else None
@@ -150,11 +150,12 @@ class _Group:
 
     def continues(self, run: Run, *, uses_multis: bool) -> bool:
         """Whether the run closely precedes these runs, and has not written the state that they
-        have destroyed. Creations are usually a set-up, unless they are part of an import."""
+        have destroyed. Creations are usually a set-up, and an ACL may protect a new value, so
+        either joins other operations only in an import."""
         later = self.runs[-1]
         if later.oldest.time_ms - run.newest.time_ms > PAUSE_MS:
             return False
-        if (run.ops == {CREATE}) != (self._written.keys() == {CREATE}) and not uses_multis:
+        if run.ops & {CREATE, SET_ACL} != later.ops & {CREATE, SET_ACL} and not uses_multis:
             return False
         is_same = run.session == later.session
         return all(
@@ -177,7 +178,7 @@ class _Group:
         )
 
 
-def actions_of(page: RunPage, marks: Marks) -> list[Action]:
+def actions_of(page: RunPage, marks: UndoMarks) -> list[Action]:
     """Join the runs of a page into actions, the newest first."""
     groups: list[_Group] = []
     of_session: dict[int, _Group] = {}
@@ -215,7 +216,9 @@ def actions_of(page: RunPage, marks: Marks) -> list[Action]:
     return [action for action in actions if action.counts]
 
 
-def _action(runs: list[Run], page: RunPage, marks: Marks, starts: list[tuple[str, int]]) -> Action:
+def _action(
+    runs: list[Run], page: RunPage, marks: UndoMarks, starts: list[tuple[str, int]]
+) -> Action:
     """`starts` has the author and the first write of each connection, in order."""
     newest, author = runs[0].newest, author_of(runs[0].newest)
     spans: dict[int, tuple[int, int]] = {}

@@ -48,7 +48,7 @@ from zkd.ops.restore.consequences import (
     exceeded_limits,
     gains,
 )
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.merging import is_same_content
 from zkd.ops.restore.past import PastTree, require_same_ensemble
 from zkd.ops.restore.remains import EXISTS, OTHER_TYPE, Remains
@@ -84,7 +84,7 @@ class Request:
     """The server and the subtree that are restored, and the options of `zkd restore`.
     `keeps_types`: see `Difference`; such a restore needs no second pass. `is_sent`: false if the
     plan only describes the replacement of a stopped server's files. `is_undo`: the command is
-    `zkd undo`. `asked`: see `Mark`."""
+    `zkd undo`. `asked`: see `UndoMark`."""
 
     server: Config
     below: str
@@ -193,7 +193,7 @@ class LiveRestore:
         request, plan, past = self.request, self.plan, self.past.reader
         server, counts = request.server, plan.counts
         ranges = (WriteRange(past.zxid + 1, self.began, EVERYONE),)
-        mark = Mark(request.below, ranges, self.session.id, user())
+        mark = UndoMark(request.below, ranges, self.session.id, user())
         if request.is_undo and plan.size:
             self.leave(mark)
         write(self.session, server, plan, past, progress)
@@ -217,7 +217,7 @@ class LiveRestore:
             plan.remains.gap = unchecked(error)
         return Outcome(counts, plan.remains)
 
-    def leave(self, mark: Mark) -> None:
+    def leave(self, mark: UndoMark) -> None:
         """Put a mark into the history. Raises OperatorError."""
         rewriting.write(self.session, mark.parts(), self.request.server.jute_maxbuffer)
 

@@ -29,12 +29,12 @@ _RESTORE: Final = "zkd restore"
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class UndoMark:
     """One undo of the writes in `ranges` at and below `path`.
 
-    `session` sends its writes, and `by` names its user. `choices` is a `Choices.digest`. An undo is
-    not finished if it was interrupted, if its user lacked a permission, or if an author was
-    unknown. `action` is the name of the ranges. `asked` has the options that have led to it, if
+    `session` sends its writes, and `by` names its user. `choices` is a `ConflictChoices.digest`.
+    An undo is not finished if it was interrupted, if its user lacked a permission, or if an author
+    was unknown. `action` is the name of the ranges. `asked` has the options that have led to it, if
     they could lead to another action later. The history adds the last two fields.
     """
 
@@ -61,7 +61,7 @@ class Mark:
         return [rewrite.create(path, json.dumps(own).encode(), acl), rewrite.delete(path)]
 
     @classmethod
-    def of(cls, change: HistoryEntry) -> Mark | None:
+    def of(cls, change: HistoryEntry) -> UndoMark | None:
         """Return the mark that a change has written; None for any other change."""
         if [entry.id.scheme for entry in change.acl or ()] != [_SCHEME]:
             return None
@@ -89,7 +89,7 @@ class Mark:
     def overlaps(self, path: str) -> bool:
         return is_below(path, self.path) or is_below(self.path, path)
 
-    def reverts(self, earlier: Mark) -> bool:
+    def reverts(self, earlier: UndoMark) -> bool:
         """Whether this undo has taken an earlier undo back."""
         return (self.is_finished and self.overlaps(earlier.path)) and any(
             writes.by in (EVERYONE, hex(earlier.session)) and writes.first <= earlier.zxid
@@ -97,17 +97,17 @@ class Mark:
         )
 
 
-class Marks:
+class UndoMarks:
     """The undos of a part of the history that reaches to its end."""
 
-    def __init__(self, newest_first: Iterable[Mark] = ()) -> None:
-        self.of_session: dict[int, Mark] = {}
+    def __init__(self, newest_first: Iterable[UndoMark] = ()) -> None:
+        self.of_session: dict[int, UndoMark] = {}
         """The last mark of each undo."""
-        self.valid: list[Mark] = []
+        self.valid: list[UndoMark] = []
         """The undos that were not taken back, the newest first."""
         self.add(newest_first)
 
-    def add(self, newest_first: Iterable[Mark]) -> None:
+    def add(self, newest_first: Iterable[UndoMark]) -> None:
         """Add marks that are older than the known ones."""
         for mark in newest_first:
             is_last = self.of_session.setdefault(mark.session, mark) is mark

@@ -12,7 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.ops.archive.changes import PAUSE_MS
 from zkd.ops.archive.history import Moment
 from zkd.ops.restore.actions import REPEAT_MS, Action, actions_of
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, Position, RunPage
 from zkd.ops.restore.selection import WriteRange, author_of
@@ -56,7 +56,7 @@ def by_author(
     return replace(action, ranges=[writes], name=str(writes))
 
 
-def last_undo(history: HistoryReader, path: str, asked: str | None = None) -> Mark | None:
+def last_undo(history: HistoryReader, path: str, asked: str | None = None) -> UndoMark | None:
     """The last recent undo of an action that was given this path, and these options if any."""
     since_ms = history.timeline.opened_ms - REMEMBERED_MS
     marks = history.marks(history.zxid_before(since_ms)).valid
@@ -64,7 +64,7 @@ def last_undo(history: HistoryReader, path: str, asked: str | None = None) -> Ma
     return next((mark for mark in own if mark.time_ms >= since_ms), None)
 
 
-def of_mark(history: HistoryReader, mark: Mark) -> Action | None:
+def of_mark(history: HistoryReader, mark: UndoMark) -> Action | None:
     """Return the action that an undo has named; None if it has left the history."""
     if min(mark.ranges).first <= history.timeline.spans()[-1].first:
         return None

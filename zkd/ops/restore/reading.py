@@ -18,7 +18,7 @@ from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.segment import Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
-from zkd.ops.restore.marks import PARENT, Mark, Marks
+from zkd.ops.restore.marks import PARENT, UndoMark, UndoMarks
 from zkd.ops.restore.selection import author_of_caller
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import ROOT
@@ -36,7 +36,7 @@ class HistoryReader:
         """The sessions whose clients no member has named, each with the reason."""
         self._server = server
         self._late: set[str] = set()
-        self._marks = Marks()
+        self._marks = UndoMarks()
         self._marks_above = timeline.committed
 
     def backwards(
@@ -82,7 +82,7 @@ class HistoryReader:
         """A zxid that is older than a time, as far as the names of the files show it."""
         return max((file.last for file in self.timeline.files if file.last_ms < time_ms), default=0)
 
-    def marks(self, after: int) -> Marks:
+    def marks(self, after: int) -> UndoMarks:
         """The marks above a zxid, and the older ones that were read before."""
         if after < self._marks_above:
             finder = ChangeFinder(PARENT, recursive=True)
@@ -90,7 +90,7 @@ class HistoryReader:
             # Without the ends of sessions, which `finder` would decode in every segment.
             bodies = [body for one in segments for body in one.containing([f"{PARENT}/".encode()])]
             changes = finder.changes(Segment.of(after, bodies)) if bodies else ()
-            self._marks.add([mark for change in changes if (mark := Mark.of(change))][::-1])
+            self._marks.add([mark for change in changes if (mark := UndoMark.of(change))][::-1])
             self._marks_above = after
         return self._marks
 

@@ -28,7 +28,7 @@ from zkd.ops.archive import scanning
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.merging import (
     ACL,
     BELOW,
@@ -42,7 +42,7 @@ from zkd.ops.restore.merging import (
 )
 from zkd.ops.restore.remains import EPHEMERAL, NEWER, NOT_EMPTY, OTHER_TYPE, LostEphemeral, Remains
 from zkd.ops.restore.runs import CREATE, DELETE
-from zkd.ops.restore.sequel import Choices, Conflict, Later, Sequel
+from zkd.ops.restore.sequel import Conflict, ConflictChoices, Later, Sequel
 from zkd.plugins.trees import CurrentTree
 from zkd.storage import database
 from zkd.storage.treefile.named import NamedNode, node_at
@@ -110,7 +110,7 @@ class Merge:
     wanted: ScratchTree
     newer: ScratchTree
     older: ScratchTree
-    undone: Mark | None
+    undone: UndoMark | None
     conflicts: dict[str, Conflict] = field(default_factory=dict)
     remains: Remains = field(default_factory=Remains)
     refills_parents: bool = False
@@ -221,14 +221,14 @@ class Reversal:
                 yield path, trace
 
     def merge(
-        self, present: CurrentTree, choices: Choices, only: Container[str] | None = None
+        self, present: CurrentTree, choices: ConflictChoices, only: Container[str] | None = None
     ) -> Merge:
         """Decide every znode. With `only`, all other znodes stay as they are. If the action was
         undone before, only new choices have an effect. Raises OperatorError."""
         self._sequel.read_until(present.zxid)
         action = self._sequel.action
         made = {mark.choices for mark in action.undos if mark.is_finished}
-        choices = Choices() if action.undone and choices.digest in made else choices
+        choices = ConflictChoices() if action.undone and choices.digest in made else choices
         trees = (ScratchTree(self._db, name) for name in ("now", "wanted", "newer", "older"))
         now, wanted, newer, older = trees
         result = Merge(action.path, now, wanted, newer, older, action.undone)

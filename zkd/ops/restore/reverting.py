@@ -18,12 +18,12 @@ from zkd.ops.local.processes import committed_of, folder_of_server
 from zkd.ops.restore import aftermath, live, reversal
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.live import CREATE, Outcome, Plan, Preview, Request
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import CONCURRENT
 from zkd.ops.restore.reversal import Merge, Reversal
 from zkd.ops.restore.selection import WriteRange
-from zkd.ops.restore.sequel import Choices
+from zkd.ops.restore.sequel import ConflictChoices
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.named import NamedNode, node_at
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -60,7 +60,7 @@ class Undo:
     reversal: Reversal
 
     @contextmanager
-    def previewed(self, choices: Choices) -> Iterator[tuple[Preview, Merge]]:
+    def previewed(self, choices: ConflictChoices) -> Iterator[tuple[Preview, Merge]]:
         """Plan the undo, also if the server could not take it now."""
         server = self.request.server
         committed = committed_of(server)
@@ -70,7 +70,9 @@ class Undo:
             yield Preview(self.past, self.request, plan, refusal), merge
 
     @contextmanager
-    def prepared(self, choices: Choices, *, is_confirmed: bool = True) -> Iterator[LiveUndo]:
+    def prepared(
+        self, choices: ConflictChoices, *, is_confirmed: bool = True
+    ) -> Iterator[LiveUndo]:
         """Open a session with the server, and plan the undo. An empty plan needs no confirmation,
         but only a confirmed one marks its action as undone."""
         server = self.request.server
@@ -94,7 +96,7 @@ class Undo:
 
     @contextmanager
     def planned(
-        self, committed: int | None, choices: Choices, only: Container[str] | None = None
+        self, committed: int | None, choices: ConflictChoices, only: Container[str] | None = None
     ) -> Iterator[tuple[Plan, Merge]]:
         """Yield the plan against the server's tree, and its merge."""
         server = self.request.server
@@ -116,13 +118,15 @@ class LiveUndo(live.LiveRestore):
 
     undo: Undo
     merge: Merge
-    choices: Choices
+    choices: ConflictChoices
     is_confirmed: bool
 
     def carry_out(self, progress: Progress) -> Outcome:
         """Write the plan between two marks. Raises OperatorError."""
         action, path = self.undo.reversal.action, self.request.below
-        mark = Mark(path, tuple(action.ranges), self.session.id, live.user(), self.choices.digest)
+        mark = UndoMark(
+            path, tuple(action.ranges), self.session.id, live.user(), self.choices.digest
+        )
         mark = replace(mark, action=action.name, asked=self.request.asked)
         if self.plan.size:
             self.leave(mark)

@@ -51,7 +51,7 @@ class Conflict(NamedTuple):
         return text in (self.path, EVERYONE) or bool(self.change and is_by(self.change, text))
 
 
-class Choices(NamedTuple):
+class ConflictChoices(NamedTuple):
     """The conflicts that take the older state: paths, authors, or EVERYONE."""
 
     older: frozenset[str] = frozenset()

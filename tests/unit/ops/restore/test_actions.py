@@ -13,7 +13,7 @@ from zkd.base.jute.txn import TxnHeader
 from zkd.ops.archive.callers import Caller
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.restore.actions import REPEAT_MS, actions_of
-from zkd.ops.restore.marks import Marks
+from zkd.ops.restore.marks import UndoMarks
 from zkd.ops.restore.runs import Position, RunEntry, RunPage
 from zkd.ops.restore.selection import WriteRange, read_name
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -117,6 +117,8 @@ def test_a_child_that_only_moves_a_counter_is_left_out() -> None:
         ),
         pytest.param("1=/a&+/a/x 2=/b 1+/a/y 1a/a 1-/a/z", "0x1..0x5", id="an import"),
         pytest.param("1+/a&+/a/x 1=/a/x", "0x2", id="a change of what a multi created"),
+        pytest.param("1=/a 1a/a", "0x2", id="an ACL after a value"),
+        pytest.param("1=/a 1-/b", "0x1..0x2", id="an overwrite and a deletion"),
         pytest.param("1+/a 1=/b", "0x2", id="single writes of two kinds"),
         pytest.param("1+/a&+/a/x . 1=/b", "0x3", id="a multi before a pause"),
     ],
@@ -124,7 +126,7 @@ def test_a_child_that_only_moves_a_counter_is_left_out() -> None:
 def test_runs_that_belong_together_are_one_action(script: str, newest: str) -> None:
     page = RunPage(Position(MAX_ZXID, {}), math.inf)
     page.add(history(script), 0)
-    assert actions_of(page, Marks())[0].name == newest
+    assert actions_of(page, UndoMarks())[0].name == newest
 
 
 def test_a_name_is_read_as_it_is_written() -> None:

@@ -24,13 +24,13 @@ from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.restore import aftermath, live, naming, reversal
 from zkd.ops.restore.actions import Action
 from zkd.ops.restore.as_user import OMITTED, SKIP, UNREADABLE, UNWRITABLE, Reducer, User, UserPlan
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.merging import State, is_same_content
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.remains import NEWER
 from zkd.ops.restore.reversal import Merge, PartOfMulti, Reversal
 from zkd.ops.restore.selection import EVERYONE
-from zkd.ops.restore.sequel import Choices, Conflict
+from zkd.ops.restore.sequel import Conflict, ConflictChoices
 from zkd.plugins.trees import CurrentTree
 from zkd.server.admin.console import (
     acl_edits,
@@ -67,7 +67,7 @@ class _JudgedUser(User):
         return path not in self.closed
 
 
-class _Decisions(Choices):
+class _Decisions(ConflictChoices):
     """Choices that may also have `routine AUTHOR`, for only the routine conflicts of an author."""
 
     def deciding(self) -> Callable[[Conflict], bool]:
@@ -87,7 +87,7 @@ class PlannedUndo(Planned):
     action: Action
     seen: int
     fields: Json
-    mark: Mark | None
+    mark: UndoMark | None
     overridden: Mapping[str, Conflict]
 
     def token(self, seen: int) -> str:
@@ -182,7 +182,7 @@ def make(call: Call, wish: Wish) -> PlannedUndo:
         missing = {reason: count for (reason, is_missing), count in unwritten.items() if is_missing}
         is_finished = all(reason == OMITTED for reason, _ in unwritten)
         is_recorded = plan.writes or (action.undos and is_finished and merge.undone is None)
-        mark = Mark(
+        mark = UndoMark(
             wish.path,
             tuple(action.ranges),
             0,
@@ -249,7 +249,7 @@ def _unwritten(
             yield next(filter(None, reasons), UNREADABLE), now is None
 
 
-def _decisions(call: Call) -> Choices:
+def _decisions(call: Call) -> ConflictChoices:
     """The conflicts in which the request takes the older state."""
     if call.text("conflicts") not in ("", "newer", "older"):
         raise ApiError("bad_request", "`conflicts` must be newer or older.")

@@ -19,7 +19,7 @@ from zkd.base.jute.protocol import Err, Op
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import writing
 from zkd.ops.local import rewriting
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.server.admin.console import write_routes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -120,7 +120,7 @@ def writer(
     counters: Sequence[bytes] = (),
     *,
     busy: Container[str] = (),
-    mark: Mark | None = None,
+    mark: UndoMark | None = None,
 ) -> Iterator[BatchWriter]:
     """A writer with its session. An error says how far the work, which `noun` names, has come.
     `counters`: parts (zkd/tree/rewrite.py) that set sequence counters after the writes. `mark`:
@@ -141,12 +141,12 @@ def writer(
 
 
 @contextmanager
-def _marking(call: Call, own: BatchWriter, mark: Mark) -> Iterator[None]:
+def _marking(call: Call, own: BatchWriter, mark: UndoMark) -> Iterator[None]:
     """Leave a mark before the writes, and one after them. No client request can do that, so there
     are no marks while Apache ZooKeeper leads."""
     mark = replace(mark, session=own.session.begin().id)
 
-    def leave(mark: Mark, outcome: str) -> None:
+    def leave(mark: UndoMark, outcome: str) -> None:
         try:
             with closing(rewriting.RestoreSession(call.console.site.runtime_dir())) as trusted:
                 rewriting.write(trusted, mark.parts(), call.config.jute_maxbuffer)

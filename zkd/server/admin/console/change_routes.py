@@ -14,7 +14,7 @@ from typing import Final
 from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
 from zkd.ops.restore.actions import Action, actions_of
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage, is_routine
 from zkd.ops.restore.selection import EVERYONE, author_of, is_by, read_author
@@ -240,7 +240,7 @@ def partly_undone(call: Call, action: Action) -> Json | None:
     return mark_fields(call, action.undos[0]) if action.undos and not action.undone else None
 
 
-def mark_fields(call: Call, mark: Mark | None) -> Json | None:
+def mark_fields(call: Call, mark: UndoMark | None) -> Json | None:
     """When an undo ran and, for a caller who may see authors, who ran it."""
     if mark is None:
         return None

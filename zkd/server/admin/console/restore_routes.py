@@ -19,7 +19,7 @@ from zkd.ops.client import requests as rq
 from zkd.ops.local import rewriting
 from zkd.ops.restore.as_user import COMPARED_MAX, SKIP, UserPlan
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE
-from zkd.ops.restore.marks import Mark
+from zkd.ops.restore.marks import UndoMark
 from zkd.server.admin.console import acl_edits, action_plans, batches, restore_plans, values
 from zkd.server.admin.console.action_plans import PlannedUndo
 from zkd.server.admin.console.call import DATA_BYTES, Call
@@ -135,7 +135,7 @@ def _differences(planned: Planned) -> list[Json]:
 
 
 def _carry_out(
-    call: Call, wish: Wish, plan: UserPlan, busy: Container[str] = (), mark: Mark | None = None
+    call: Call, wish: Wish, plan: UserPlan, busy: Container[str] = (), mark: UndoMark | None = None
 ) -> int:
     """Send the writes of a plan, and return their session. See `batches.writer`."""
     writes = [(write.path, rq.WireRequest(write.op, write.body)) for write in plan.writes]
