@@ -139,7 +139,9 @@ def check_result(incident: Incident, report: Report) -> None:
     assert not differing - kept - lost, "differences are not named"
     assert lost == {path for path, node in before.items() if node.owner and path not in found}
     for path in incident.deleted & found.keys():
-        assert has_children({*found, *lost}, path), f"a deleted znode is back: {path}"
+        assert has_children({*found, *lost, *incident.dismissed}, path), (
+            f"a deleted znode is back: {path}"
+        )
 
     orphans = {path for path in ideal if any(is_below(path, up) for up in incident.dismissed)}
     for path in kept - orphans:

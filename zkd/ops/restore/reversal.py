@@ -336,7 +336,8 @@ class _Merger:
         if now is None and merged.newer and not is_needed:
             deleted = path if later.is_deleted else self._sequel.removed_above(path)
             merged, cause = (merged._replace(newer=None), deleted) if deleted else (merged, path)
-        is_open = later.is_reopened or is_needed or (later.is_blank and later.undone)
+        is_cut = later.is_blank and result.undone and later.undone_at > result.undone.zxid
+        is_open = later.is_reopened or is_needed or is_cut
         is_frozen = result.undone is not None and not is_open
         newer = now if is_frozen or merging.is_same_content(now, merged.newer) else merged.newer
         if not merged.is_conflict:

@@ -78,6 +78,8 @@ class Later:
     """What an undo or a restore was the last to write."""
     undone: int = 0
     """What an undo of this action has written."""
+    undone_at: int = 0
+    """The zxid of the last such write."""
     settled: int = 0
     """What a client has written after an undo of this action. No repeat writes it again."""
     is_blank: bool = False
@@ -151,6 +153,7 @@ class Sequel:
             later.restored, later.undone = later.restored | written, later.undone | written
             later.is_reopened = later.is_deleted = False
             later.is_blank &= change.op in _WRITTEN
+            later.undone_at = change.zxid
         elif self.action.marks.is_restored(change):
             restored = later.restored | written
             self._later[change.path] = Later(_bare(change), restored=restored, is_reopened=True)
