@@ -35,7 +35,7 @@ _STATE: Final = {
     "restore": f"a stopped server {_OLD_OR_NEW}; a running server keeps the writes so far, so "
     "repeat the command with a zxid or a time, not an age",
     "undo": "nothing is written before the confirmation; later writes remain, so repeat the "
-    "command to finish; give --at a zxid or a time, not an age",
+    "command to finish; if it has --at, give that a zxid or a time, not an age",
     "migrate": "a switch may have left the server stopped; repeat the command to finish",
     "snapshot": "no incomplete snapshot was kept",
     "leader move": _MAY_TAKE_EFFECT,
