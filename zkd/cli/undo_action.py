@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, redirect_stdout
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
@@ -23,7 +22,7 @@ from zkd.ops.archive.history import Moment
 from zkd.ops.local.processes import folder_of_server
 from zkd.ops.restore import aftermath, finding, live, naming, reverting, undoing
 from zkd.ops.restore.actions import Action
-from zkd.ops.restore.finding import Finder, FoundActions, Proposal
+from zkd.ops.restore.finding import FoundActions, Proposal
 from zkd.ops.restore.live import Outcome, Plan, Preview, Request
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.remains import EPHEMERAL
@@ -93,17 +92,16 @@ class ActionUndo:
             folder_of_server(server)  # fails before the long search if the server is not running
         with aftermath.timeline_of(server) as timeline:
             history = HistoryReader(timeline, server)
-            finder = Finder(history, path, partial(reverting.present_znodes, server))
             proposal, upto = Proposal(), 0
             action: Action | None
             if isinstance(wanted, Period):
-                action = self._of_author(finder, wanted)
+                action = self._of_author(history, wanted)
             elif wanted is not None:
                 action, upto = naming.named(history, path, wanted), max(w.last for w in wanted)
             else:
-                proposal = finder.propose()
+                proposal = finding.propose(history, path)
                 if proposal.doubt or not self.yes or self.plan:
-                    self._offer(finder, proposal)
+                    self._offer(history, proposal)
                 action = proposal.action or self._pick(proposal)
             while action is not None:
                 try:
@@ -111,8 +109,8 @@ class ActionUndo:
                     action = self._undo(history, action, proposal)
                 except _NothingToUndo:
                     what = f"{action} has left no difference"
-                    proposal = Proposal(None, OperatorError(what, path, code="action_required"))
-                    self._offer(finder, proposal)
+                    proposal = finding.doubt(path, what)
+                    self._offer(history, proposal)
                     action = self._pick(proposal)
 
     @property
@@ -124,10 +122,10 @@ class ActionUndo:
 
     # -- the choice of an action -----------------------------------------------------------------
 
-    def _of_author(self, finder: Finder, period: Period) -> Action:
+    def _of_author(self, history: HistoryReader, period: Period) -> Action:
         """Return the writes of an author, or what the same command has meant before. If that is in
         doubt, list who has written."""
-        history, path, (author, since, until) = finder.history, finder.path, period
+        path, (author, since, until) = self.request.below, period
         mark = naming.last_undo(history, path, self.request.asked)
         if again := naming.of_mark(history, mark) if mark else None:
             since = Moment(again.newest.zxid + 1)
@@ -136,25 +134,26 @@ class ActionUndo:
         action = naming.by_author(history, path, author, since, until)
         if again and action:
             what = f"this was already undone {again.undone}, and {author} has written here since"
-            proposal = Proposal(None, OperatorError(what, path, code="action_required"), [action])
+            proposal = finding.doubt(path, what, action)
         elif meant := again or action:
             return meant
         else:
             what = f"the history has no write of {author} at or below this path since {since}"
             if history.unknown:
                 what += f", but {plural(len(history.unknown), 'session')} with unknown clients"
-            proposal = Proposal(None, OperatorError(what, path, code="no_change_recorded"))
-        self._offer(finder, proposal)
+            proposal = finding.doubt(path, what, code="no_change_recorded")
+        self._offer(history, proposal)
         return self._pick(proposal)
 
-    def _offer(self, finder: Finder, proposal: Proposal) -> None:
+    def _offer(self, history: HistoryReader, proposal: Proposal) -> None:
         """List the recent actions."""
-        self._offered = found = finder.choices(proposal)
+        path = self.request.below
+        self._offered = found = finding.choices(history, path, proposal)
         if self.as_json and proposal.doubt and not self._may_ask:
-            options.print_json({"path": finder.path, **self._offered_fields()})
+            options.print_json({"path": path, **self._offered_fields()})
         elif found.actions and (self._may_ask or not self.as_json):
             with redirect_stdout(sys.stderr if self._may_ask else sys.stdout):
-                undo_text.print_actions(finder.path, found)
+                undo_text.print_actions(path, found)
 
     def _offered_fields(self) -> dict[str, Any]:
         actions = self._offered.actions if self._offered else None

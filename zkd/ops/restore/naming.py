@@ -23,6 +23,8 @@ REMEMBERED_MS: Final = 86_400_000
 """For this long, the same command means the action that it has meant before."""
 NEAR_MS: Final = 3 * PAUSE_MS
 """A slow mistake falls into several actions, which are usually not further apart than this."""
+_FOUNDED: Final = 1 << 32
+"""A history that begins at this zxid has all transactions of its ensemble."""
 CHANGES_AROUND: Final = 500_000
 """The limit of the search for the rest of an action."""
 
@@ -168,7 +170,7 @@ def _selected(
             and (one.session not in marks.of_session or hex(one.session) in given)
         ]
         page.add(changes, part.first_ms)
-        is_whole = part.after <= after or part.first_ms < period[0] or _is_beginning(part.after)
+        is_whole = part.after <= after or part.after == _FOUNDED or part.first_ms < period[0]
     if not page.count:
         return None
     oldest, span = page.runs[-1], history.timeline.spans()[-1]
@@ -180,8 +182,3 @@ def _selected(
     ranges = [own._replace(last=min(own.last, last)) for own in ranges if own.first <= last]
     action = Action(page.runs, ranges, name, marks, unknown=unknown)
     return action if action.counts else None
-
-
-def _is_beginning(zxid: int) -> bool:
-    """Whether a history that begins above this zxid has all transactions of its ensemble."""
-    return zxid in (0, 1 << 32)

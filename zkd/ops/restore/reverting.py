@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 
 from zkd.base.errors import OperatorError
-from zkd.config import Config
 from zkd.config.omission import Omission
 from zkd.ops.archive.history import Moment
 from zkd.ops.archive.omitted_files import stored_paths
@@ -25,15 +24,7 @@ from zkd.ops.restore.reversal import Merge, Reversal
 from zkd.ops.restore.selection import WriteRange
 from zkd.ops.restore.sequel import ConflictChoices
 from zkd.storage.repair.check import Progress
-from zkd.storage.treefile.named import NamedNode, node_at
 from zkd.storage.txnlog.log import MAX_ZXID
-
-
-def present_znodes(server: Config, paths: Iterable[str]) -> list[NamedNode | None]:
-    """Return the znodes at some paths, without their data. Raises OperatorError."""
-    with live.present_tree(server, committed_of(server)) as present:
-        nodes = (node_at(present, path) for path in paths)
-        return [node and node._replace(data=None) for node in nodes]
 
 
 @contextmanager
