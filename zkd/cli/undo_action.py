@@ -135,6 +135,12 @@ class ActionUndo:
         if again and action:
             what = f"this was already undone {again.undone}, and {author} has written here since"
             proposal = finding.doubt(path, what, action)
+        elif action and since.zxid is None and naming.includes_set_up(action):
+            what = (
+                f"in this period, {author} has also created znodes that it later overwrote or "
+                f"deleted; --action {action.name} would remove them"
+            )
+            proposal = finding.doubt(path, what)
         elif meant := again or action:
             return meant
         else:
@@ -176,7 +182,8 @@ class ActionUndo:
         if actions:
             notable = (action for action in actions if action.is_notable)
             largest = sorted(notable, key=lambda action: -action.size)
-            names = [action.name for action in (*proposal.related, *largest)]
+            names = [action.name for action in proposal.related]
+            names += [undo_text.joined_name(offered, one) or one.name for one in largest[:1]]
             mend = (
                 "nothing was changed; name one of the listed actions, as in "
                 f"`{self._command(self.request.below, [*names, 'ACTION'][0])}`, or undo the writes "
@@ -307,12 +314,14 @@ class ActionUndo:
             restore_live.print_plan(preview, True, self._fields(action, merge))
             return
         undo_text.print_authors(undo_text.authors_of(action), whole=self.plan)
-        is_single = list(islice(preview.plan.steps(), 2)) == [(live.CHANGE, action.path)]
-        if is_single and not merge.conflicts:
-            now, wanted = (node_at(tree, action.path) for tree in (merge.now, merge.wanted))
-            undo_text.print_values(now and now.data, wanted and wanted.data, whole=self.plan)
+        changed = next((path for verb, path in preview.plan.steps() if verb == live.CHANGE), None)
+        is_single = preview.plan.counts.total() == 1
+        if changed and not merge.conflicts and (is_single or not self._offered):
+            now, wanted = (node_at(tree, changed) for tree in (merge.now, merge.wanted))
+            values = now and now.data, wanted and wanted.data
+            undo_text.print_values(*values, whole=self.plan, example=None if is_single else changed)
         undo_text.print_conflicts(merge, whole=self.plan)
-        limit = FEW_LINES if merge.conflicts or self._offered else LINES_SHOWN
+        limit = FEW_LINES if changed or merge.conflicts or self._offered else LINES_SHOWN
         is_last = self.plan or not self.yes
         restore_live.print_plan(
             preview,

@@ -35,6 +35,7 @@ from zkd.tree.stat import MTIME
 CHARACTERS_SHOWN: Final = 400
 """The limit of one line of a value above a question. --plan has none."""
 VALUE_LINES: Final = 10
+EXAMPLE_LINES: Final = 2
 AUTHORS_SHOWN: Final = 2
 CONFLICTS_SHOWN: Final = 3
 """With these limits, an undo prints at most 40 lines. --plan has none."""
@@ -64,12 +65,16 @@ def print_authors(authors: Authors, *, whole: bool) -> None:
         print(f"{plural(others, 'change')} by other sessions")
 
 
-def print_values(now: bytes | None, wanted: bytes | None, *, whole: bool) -> None:
-    """Print how an undo changes the data of one znode."""
-    lines = data_lines(now, wanted)
-    shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:VALUE_LINES]]
+def print_values(
+    now: bytes | None, wanted: bytes | None, *, whole: bool, example: str | None = None
+) -> None:
+    """Print how an undo changes the data of one znode. `example` is its path, if it is one of
+    several."""
+    lines, most = data_lines(now, wanted), EXAMPLE_LINES if example else VALUE_LINES
+    shown = lines if whole else [line[:CHARACTERS_SHOWN] for line in lines[:most]]
     if shown:
-        print("the undo changes the data:", *shown, sep="\n    ")
+        which = f" of {printable(example)}, for example" if example else ""
+        print(f"the undo changes the data{which}:", *shown, sep="\n    ")
     if shown != lines:
         print("    ... (--plan shows all)")
 
@@ -82,11 +87,8 @@ def print_actions(path: str, found: FoundActions) -> None:
     for (_, is_routine), group in groups:
         actions = list(group)
         clients = _clients([run.newest for action in actions for run in action.runs])
-        own = [*actions, *(one for one in found.unlisted if one.group == actions[0].group)]
-        since_ms = actions[0].oldest.time_ms - REPEAT_MS
-        near = [one for one in own if one.is_notable and one.newest.time_ms >= since_ms]
-        names = ",".join(one.name for one in reversed(near))
-        every = f" together --action {names}" if near[1:] and names.count(",") < JOINED_MAX else ""
+        joined = joined_name(found, actions[0])
+        every = f" together --action {joined}" if joined else ""
         print(printable(f"{'routine writes ' * is_routine}by {clients}:{every}"))
         for action in actions:
             where = f"{'at' if action.size == 1 else 'in'} {action.path}"
@@ -97,6 +99,20 @@ def print_actions(path: str, found: FoundActions) -> None:
         missing.append(f"actions before {time_text(found.since_ms)}")
     if missing:
         print(f"not listed: {', and '.join(missing)}; name a lower path, or see `zkd history -R`")
+
+
+def joined_name(found: FoundActions, action: Action) -> str | None:
+    """The name of an action together with what its author has lately done to other znodes, as the
+    pieces of one slow mistake; None if there is nothing to join."""
+    pieces, paths = [], set[str]()
+    for one in sorted([*found.actions, *found.unlisted], key=lambda one: -one.newest.zxid):
+        is_near = abs(one.newest.time_ms - action.newest.time_ms) <= REPEAT_MS
+        is_own = one.group == action.group and one.is_notable
+        if is_own and is_near and paths.isdisjoint(one.paths()):
+            pieces.append(one.name)
+            paths.update(one.paths())
+    name = ",".join(reversed(pieces))
+    return name if pieces[1:] and action.name in pieces and name.count(",") < JOINED_MAX else None
 
 
 def _note(action: Action) -> str:

@@ -97,6 +97,9 @@ def test_the_writes_of_a_login_are_undone_once(server, app, undo):
     status, text = undo(*arguments)
     assert (status, "warning" in text) == (0, False), text
     assert_facts(text, "6 changes by digest:deploy from 127.0.0.1 (6 sessions)", "6 changed")
+    assert_facts(
+        text, "the setData of 6 znodes in /by", f"data of {paths[0]}, for example", "- bad"
+    )
     assert (app.get(paths[0])[0], values(app, paths[1:])) == (b"better", {b"good"})
     assert (app.get("/by/t0")[0], app.get("/by/status")[0]) == (b"stays", paths[-1].encode())
 
@@ -152,6 +155,7 @@ def test_a_slow_mistake_is_offered_whole(server, app, undo, run_zkd, monkeypatch
         release.delete(deleted)
     monkeypatch.setattr("zkd.ops.restore.actions.PAUSE_MS", -1)  # each pause is too long
     (whole,) = re.findall(r"(?m)^by digest:release .*: together (--action .*)", undo("/slow")[1])
+    assert f"{whole}`" in undo("/slow")[1]
     text = undo("/slow", "--action", hex(zxid), "--plan")[1]
     assert_facts(text, "does not undo another action, which deleted 1 znode")
     assert (undo("/slow", *whole.split(), "--yes")[0], values(app, paths)) == (0, {b"good"})
@@ -300,6 +304,23 @@ def test_a_repeat_leaves_the_authors_corrected_write(server, app, undo, run_zkd)
     zxid = command(server, "fixer", lambda client: client.set(paths[0], b"fixed"))
     refusal = writes_nothing(app, lambda: undo(*arguments))
     assert_fails(refusal, "action_required", "already undone", f"--action digest:fixer@{zxid:#x}`")
+
+
+def test_a_rough_time_does_not_remove_what_a_good_job_has_created(server, app, undo, monkeypatch):
+    command(server, "ci", lambda client: configs(client, "/jobs", 2))
+    zxid = command(server, "ci", lambda client: client.set("/jobs/t0/db", b"bad"))
+    monkeypatch.setattr(naming, "PAUSE_MS", -1)  # the jobs were apart
+    refusal = undo("/jobs", "--by", "digest:ci", "--since", "10m", "--yes")
+    assert_fails(refusal, "action_required", f"--action {zxid:#x}`", "--action digest:ci@")
+    assert app.exists("/jobs/t1/db")
+
+
+def test_the_reversal_of_an_undo_includes_its_interrupted_run(server, app, undo, run_zkd):
+    configs(app, "/twice", 4)
+    command(server, "ops", lambda client: client.delete("/twice", recursive=True))
+    interrupt(undo, ("/twice", "--yes"), 4)
+    printed = report_of(undo("/twice", "--yes", "--json"))["undo"]
+    assert (run_zkd(*shlex.split(printed)[1:])[0], app.exists("/twice")) == (0, None)
 
 
 def test_a_mark_covers_only_what_was_undone(server, app, undo):

@@ -122,10 +122,11 @@ class Action:
         return ", ".join(f"{_VERBS[op]} {bound}{plural(count, 'znode')}" for op, count in counts)
 
     def __str__(self) -> str:
-        what = {DELETE: "deletion", CREATE: "creation"}.get(op := self.newest.op, op)
+        (op, *more), nouns = self.counts, {DELETE: "deletion", CREATE: "creation"}
+        which = "" if self.path in self.paths() else f"{plural(self.size, 'znode')} in "
         zxids = " to ".join(map(hex, sorted({self.oldest.zxid, self.newest.zxid})))
         when = f"at {zxids}, {time_text(self.newest.time_ms)}"
-        return f"the {what if len(self.counts) == 1 else 'changes'} of {self.path} {when}"
+        return f"the {'changes' if more else nouns.get(op, op)} of {which}{self.path} {when}"
 
     def paths(self, *ops: str) -> Iterator[str]:
         """Yield the znodes that the action has changed, or has changed with one of `ops`."""

@@ -104,9 +104,9 @@ def _again(history: HistoryReader, path: str, last: HistoryEntry | None) -> Prop
         return Proposal(action) if is_same else None
     is_new = since.caller is not None and since.caller.first > mark.zxid
     is_author = is_new and author_of(since) == author_of(action.newest)
-    if is_author or since.session == action.newest.session or action.marks.is_restored(since):
-        return None
-    return doubt(path, f"this was already undone {mark}, and the znode was written since")
+    is_author |= since.session == action.newest.session or action.marks.is_restored(since)
+    what = f"an action here was already undone {mark}, and another client has written since"
+    return None if is_author or since.op == CREATE else doubt(path, what)
 
 
 def _of_change(

@@ -9,12 +9,12 @@ from dataclasses import replace
 from typing import Final
 
 from zkd.base.errors import OperatorError
-from zkd.ops.archive.changes import PAUSE_MS
+from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import Moment
 from zkd.ops.restore.actions import REPEAT_MS, Action, actions_of
 from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
-from zkd.ops.restore.runs import CREATE, Position, RunPage
+from zkd.ops.restore.runs import CREATE, Position, Run, RunPage
 from zkd.ops.restore.selection import WriteRange, author_of
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import ROOT, is_below
@@ -56,6 +56,22 @@ def by_author(
         return None
     writes = WriteRange(action.oldest.zxid, action.newest.zxid, author)
     return replace(action, ranges=[writes], name=str(writes))
+
+
+def includes_set_up(action: Action) -> bool:
+    """Whether an earlier job has created a znode that a later job has overwritten or deleted. The
+    creation was then probably right, and its undo would remove the znode."""
+    created: dict[str, HistoryEntry] = {}
+    for run in reversed(action.runs):
+        for op, entry in run.entries.items():
+            if op == CREATE:
+                created |= dict.fromkeys(entry.zxids, run.newest)
+                continue
+            for creation in filter(None, map(created.get, entry.zxids)):
+                is_later = run.oldest.time_ms - creation.time_ms > PAUSE_MS
+                if is_later and creation.session != run.session:
+                    return True
+    return False
 
 
 def last_undo(history: HistoryReader, path: str, asked: str | None = None) -> UndoMark | None:
@@ -109,16 +125,21 @@ def left_out(
         if not is_cut or reach_ms >= REPEAT_MS:
             break
         reach_ms *= 4
-    own, paths = _changes(part), set(part.paths())
-    others = {one.name: one for one in found if not own.issuperset(_changes(one))}
+    own, paths = _changes(part.runs), set(part.paths())
+    others = {one.name: one for one in found if not own.issuperset(_changes(_pending(one)))}
     for one in actions:
         if near and one.is_notable and is_below(one.path, near) and paths.isdisjoint(one.paths()):
             others[one.name] = one
     return sorted(others.values(), key=lambda one: -one.size)
 
 
-def _changes(action: Action) -> set[tuple[str, int]]:
-    entries = (entry for run in action.runs for entry in run.entries.values())
+def _pending(action: Action) -> list[Run]:
+    """The runs that are not undone."""
+    return [run for run in action.runs if not any(mark.covers(run) for mark in action.undos)]
+
+
+def _changes(runs: Sequence[Run]) -> set[tuple[str, int]]:
+    entries = (entry for run in runs for entry in run.entries.values())
     return {change for entry in entries for change in entry.zxids.items()}
 
 

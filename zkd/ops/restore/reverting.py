@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections import Counter
 from collections.abc import Container, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
+from itertools import islice, takewhile
 
 from zkd.base.errors import OperatorError
 from zkd.config.omission import Omission
@@ -21,7 +23,7 @@ from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.past import PastTree, RestoreSource
 from zkd.ops.restore.remains import CONCURRENT
 from zkd.ops.restore.reversal import Merge, Reversal
-from zkd.ops.restore.selection import WriteRange
+from zkd.ops.restore.selection import RANGES_MAX, WriteRange
 from zkd.ops.restore.sequel import ConflictChoices
 from zkd.storage.repair.check import Progress
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -74,8 +76,9 @@ class Undo:
                 yield LiveUndo(*head, self, merge, choices, is_confirmed)
 
     def _way_back(self, plan: Plan, began: int) -> str | None:
-        """The command that undoes this undo, whose session wrote the transaction `began`. A
-        snapshot is taken only if the undo overwrites a value that the history would not keep."""
+        """The command that undoes this undo, whose session wrote the transaction `began`, and its
+        interrupted runs. A snapshot is taken only if the undo overwrites a value that the history
+        would not keep."""
         if not plan.counts:
             return None
         server, top = self.request.server, live.top_of(plan)
@@ -83,7 +86,12 @@ class Undo:
         overwritten = (path for verb, path in plan.steps() if verb != CREATE)
         if any(not server.history_retain or omission.covers(path) for path in overwritten):
             return live.way_back(replace(self.request, below=top), began)
-        return live.undo_command(server, top, "--action", str(WriteRange(began, MAX_ZXID)), "--yes")
+        action = self.reversal.action
+        interrupted = takewhile(lambda mark: not mark.is_finished, action.undos)
+        firsts = [*(mark.zxid for mark in islice(interrupted, RANGES_MAX - 1)), began]
+        name = ",".join(str(WriteRange(first, MAX_ZXID)) for first in sorted(firsts))
+        top = posixpath.commonpath([top, action.path]) if firsts[1:] else top
+        return live.undo_command(server, top, "--action", name, "--yes")
 
     @contextmanager
     def planned(

@@ -155,9 +155,12 @@ export function SubtreeChanges({ path, me, onChange }) {
       return html`<${Entry} change=${change} onUndo=${me.may_write && ask} onFilter=${setBy} />`;
     return own[0] === change && html`<${Routine} changes=${own} onFilter=${setBy} onUnfold=${unfold} />`;
   }
+  const none = by
+    ? "An author is a whole login such as digest:deploy, an address, or a session ID"
+    : "The history has none in this subtree that you may see";
   const list = () => html`
     <${ChangeList} scan=${scan} kind="runs" item=${item} title=${op ? "No deletions found" : "No changes found"}
-      none="The history has none in this subtree that you may see" notes=${notes} />
+      none=${none} notes=${notes} />
   `;
   return html`
     ${view}
