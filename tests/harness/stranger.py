@@ -176,6 +176,7 @@ VALUES: Mapping[str, Sequence[object]] = {
     "mode": ["replace"],
     "to": ["/copied"],
     "members": ["all"],
+    "routine": ["fold"],
     "name": ["disk-full"],
     "file": ["", "main.js", "../../../../zoo1.cfg"],
     "version": [-1],
@@ -187,17 +188,25 @@ VALUES: Mapping[str, Sequence[object]] = {
     "traceMask": [306],
     "percentage": [0],
 }
-OPTIONAL = {"members", "path"}
+OPTIONAL = {"members", "path", "routine"}
 """Parameters that are sent although they are not required. The request is also made without."""
 MOMENTS = {"zxid", "action"}
 """Optional parameters that are sent with each zxid at which the path was written."""
 IGNORED = {
-    *("cursor", "limit", "sort", "prefix", "q", "op"),  # select from what is sent without them
+    *(
+        "cursor",
+        "limit",
+        "sort",
+        "prefix",
+        "q",
+        "op",
+        "by",
+    ),  # select from what is sent without them
     *("since_ms", "until_ms", "minutes"),  # the default periods include the whole test
     *("czxid", "force", "conflicts", "delete_ephemerals", "other_ensemble"),  # guards of writes
     *("user", "password"),  # the header has the logins
     "streaming",  # only removes the body
-    *("scope", "older"),  # narrow a plan of the whole subtree, or choose its side
+    *("scope", "older", "older_routine"),  # narrow a plan of the whole subtree, or choose its side
     "operation",  # chooses which permission `why` explains
 }
 """Optional parameters that are never sent. One that can add to an answer belongs in OPTIONAL."""

@@ -130,11 +130,19 @@ class Duration(_Type):
 
 class MomentType(_Type):
     """A `Moment`: a zxid, a time, or either. `before`: the moment before that zxid.
-    `zoned`: refuse a time without a zone, unless the host uses UTC."""
+    `zoned`: refuse a time without a zone, unless the host uses UTC.
+    `with_text`: the value is a pair of the text and its moment."""
 
     def __init__(
-        self, *, zxids: bool = True, times: bool = True, before: bool = False, zoned: bool = False
+        self,
+        *,
+        zxids: bool = True,
+        times: bool = True,
+        before: bool = False,
+        zoned: bool = False,
+        with_text: bool = False,
     ) -> None:
+        self._with_text = with_text
         self._zxids, self._times, self._before, self._zoned = zxids, times, before, zoned
         self.name = "|".join(["ZXID"] * zxids + ["TIME"] * times)
         a_time = "a time like 2026-01-31T12:00:00Z, 02:00 or yesterday"
@@ -142,6 +150,10 @@ class MomentType(_Type):
         self.expected = ", ".join(["a zxid like 0x1f"] * zxids + [a_time, an_age] * times)
 
     def read(self, text: str) -> object:
+        moment = self._moment(text)
+        return (text, moment) if moment and self._with_text else moment
+
+    def _moment(self, text: str) -> object:
         from zkd.ops.archive.history import Moment
         from zkd.ops.archive.moments import time_in, zoned_time_in, zxid_in
 

@@ -6,6 +6,7 @@ import os
 import shlex
 import sys
 from contextlib import redirect_stdout
+from typing import Final
 
 import click
 
@@ -25,15 +26,9 @@ from zkd.ops.restore.selection import EVERYONE, WriteRange, read_author
 from zkd.ops.restore.sequel import ConflictChoices
 from zkd.plugins.trees import require_data
 
-
-class _TypedMoment(options.MomentType):
-    """A moment with its text, because an age means another moment at each run."""
-
-    def read(self, text: str) -> object:
-        return (moment := super().read(text)) and (text, moment)
-
-
 Typed = tuple[str, Moment]
+_TYPED_MOMENT: Final = options.MomentType(zoned=True, with_text=True)
+"""The mark of an undo records the text, because an age means another moment at each run."""
 
 
 @click.command()
@@ -43,8 +38,8 @@ Typed = tuple[str, Moment]
     "--by", metavar="AUTHOR",
     help="Undo the writes of this login, address or session, such as digest:deploy.",
 )  # fmt: skip
-@options.since("With --by: undo from this point in time on.", type=_TypedMoment(zoned=True))
-@options.until("With --by: undo up to this point in time.", type=_TypedMoment(zoned=True))
+@options.since("With --by: undo from this point in time on.", type=_TYPED_MOMENT)
+@options.until("With --by: undo up to this point in time.", type=_TYPED_MOMENT)
 @click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
 @click.option(
     "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),

@@ -125,8 +125,9 @@ class Incident:
         """By path and part, what the mistake has replaced first."""
         self.attempts: dict[int, list[int]] = {}
         """By session, the zxid of each change of the mistake."""
-        self.overwrites_itself = False
-        """The mistake has deleted or set again what it had written, so it is several actions."""
+        self.is_several_actions = False
+        """The mistake has deleted what it had written, or has set an ACL between other writes. By
+        the manual, it is then several actions."""
         self.seconds = 0.0
         """How long the mistake took."""
 
@@ -210,7 +211,7 @@ class Incident:
             if place[1] == "data":
                 self.newer.pop(place[0], None)
         self.stand_ins &= self.real.keys()
-        self.overwrites_itself |= bool(self.written & states.keys() - self.real.keys())
+        self.is_several_actions |= bool(self.written & states.keys() - self.real.keys())
         self.written.update(states)
 
     def _commit(self, states: dict[str, Znode | None], attempt: int = 0) -> None:
@@ -282,6 +283,7 @@ class Incident:
                 self._commit(self._wrong([path]))
                 if self.dice.random() < 0.5:
                     self._set_acl(path, self.dice.choice(self._acls))
+                    self.is_several_actions = True
             yield
 
     # -- the applications

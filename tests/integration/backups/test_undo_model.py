@@ -69,7 +69,7 @@ class Operator:
         own = [action for action in plan["actions"] if self._own_changes(action)]
         names, listed = [action["action"] for action in own], sum(map(self._own_changes, own))
         sessions = [zxids for zxids in attempts.values() if len(zxids) == 1]
-        if incident.seconds >= BRISK_S or (incident.is_loop and incident.overwrites_itself):
+        if incident.seconds >= BRISK_S or (incident.is_loop and incident.is_several_actions):
             sessions = list(attempts.values()) if listed < changes else []
         elif incident.is_loop and changes > 1:
             assert changes in map(self._own_changes, own), "the loop is not listed as one action"
