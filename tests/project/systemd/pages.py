@@ -53,6 +53,7 @@ _BLOCK = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 _VARYING = (
+    (r"(?m)^server .*: (Writes are|The disk is) slow: .*\n", ""),  # true on a busy machine
     (r"(?<=, )\d{4}-[\d-]+T[\d:.]+Z, ", ""),  # the time of a restored state is not always known
     (r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f]{8,}(-[0-9a-f]{4,})*\b|\d+([.,]\d+)*", "0"),
     (r"0 ?([kKMG]i?B|B|[kKMG]|bytes|[µum]?s|min|[mhd])\b", "0"),
