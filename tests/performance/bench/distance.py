@@ -17,7 +17,8 @@ from statistics import median
 from tests.harness.servers import free_port
 from tests.performance.bench.generator import BenchError, build
 
-PROBES = 100
+PROBES = 15
+"""Each takes a round trip, and they differ by microseconds."""
 _SO_TIMESTAMPNS = 35
 _TIMESPEC = struct.Struct("@ll")
 

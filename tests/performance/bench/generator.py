@@ -35,6 +35,14 @@ KEYS = 10_000
 """How many znodes a case has that names no number."""
 OPEN = "open"
 """The workload of the open loop, at zkbench's default rates."""
+IDLE = "idle"
+"""The workload without a client. It is not zkbench's, and only `cost release` has it."""
+REGISTRY = ("list", "relist", "get-ephemerals", "close")
+"""The workloads whose znodes are the ephemeral children of one parent (recipes.h)."""
+BY_CPU_TIME = (*REGISTRY, "lock", "connect-digest", "connect-sasl")
+"""The workloads that are judged by CPU time, because the generator's checks can limit the rate."""
+BY_ROUND_TRIPS = ("sync", "set-beside-syncs", "reconnect")
+"""The workloads that are judged by their latency, if the members are apart."""
 
 
 class BenchError(CannotRun):
@@ -61,6 +69,10 @@ class Case:
         return ", ".join([text, *self.conditions])
 
     @property
+    def counts_round_trips(self) -> bool:
+        return self.workload in BY_ROUND_TRIPS and self.apart_ms > 0
+
+    @property
     def conditions(self) -> list[str]:
         """The suffixes in words."""
         words = {"% evicted": self.evicted_percent, " ms apart": self.apart_ms}
@@ -85,8 +97,8 @@ class Result:
 
     The `load` is the run with its unmeasured start, but without set-up and clean-up.
     `deferred_cpu_s` is the CPU time that the server used after the load. `thread_cpu_s` is that of
-    its busiest thread in the load and afterwards. `snapshots` counts those that members of Apache
-    ZooKeeper took in that time; rounds.py adds it.
+    its busiest thread in the load and afterwards, and `compilers_cpu_s` that of a JVM's compilers.
+    `snapshots` counts those that members of Apache ZooKeeper took in that time; rounds.py adds it.
 
     Only an open loop has `reads`, `writes` and the generator's own `delays`. Each has the keys
     `count`, `p50`, `p99`, `p99.9` and `maximum`.
@@ -102,6 +114,7 @@ class Result:
     generator_share: float
     bad: int
     bad_kinds: dict[str, int] = field(default_factory=dict)
+    mean_us: float = 0.0
     server_cpu_s: float = 0.0
     server_cpu_s_per_100k: float = 0.0
     server_rss_kb: int = 0
@@ -112,6 +125,7 @@ class Result:
     deferred_cpu_s: float = 0.0
     thread_cpu_s: float = 0.0
     thread_name: str = ""
+    compilers_cpu_s: float = 0.0
     snapshots: int = 0
     reads: dict[str, float] = field(default_factory=dict)
     writes: dict[str, float] = field(default_factory=dict)

@@ -7,6 +7,7 @@ A round begins and ends with servers that have no deferred work.
 from __future__ import annotations
 
 import contextlib
+import math
 import threading
 import time
 from argparse import Namespace
@@ -15,17 +16,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from statistics import geometric_mean
 from typing import TypeVar
 
 from tests.harness.data_files import fill
 from tests.harness.servers import folder_for
 from tests.performance.bench import growth, rounds, servers, settling, targets
 from tests.performance.bench.compare import Contender
-from tests.performance.bench.generator import Case, Timing
+from tests.performance.bench.generator import IDLE, Case, Timing, parse_case
 from tests.performance.bench.rounds import Stage
 from tests.runner import markdown, progress
 
-CASES = (*targets.PUBLISHED, "set@64x1:100:1000000/5%")
+CASES = (IDLE, *targets.PUBLISHED, "set@64x1:100:1000000/5%")
 SIDES = ("earlier", "later")
 KINDS = ("frontend", "peer", "storage", "admin")
 HEAD = (
@@ -34,6 +36,8 @@ HEAD = (
 SETTINGS = {"frontends": "1", "history.retain": "7d,100GB"}
 """A full history takes snapshots. They are too rare to fall equally into the two sides' rounds."""
 WARM_UP = Timing(2.0, 0.0)
+IDLE_CHECK = Timing(0.01, 0.0)
+"""So short a load leaves next to no work to the next idle round."""
 T = TypeVar("T")
 
 
@@ -78,14 +82,47 @@ def cells(case: Case, earlier: Sequence[Spent], later: Sequence[Spent], members:
     ]
 
 
+def mean(ratios: Mapping[Case, float]) -> str:
+    """The sentence with the geometric mean of the published cases, which needs all of them."""
+    published = [ratios.get(parse_case(text)) for text in targets.PUBLISHED]
+    value = f"{geometric_mean(published):.3f}" if all(published) else "none"
+    return f"Geometric mean of the {len(published)} published cases: {value}."
+
+
+def _idle_round(server: Contender, timing: Timing, together: threading.Barrier) -> Spent:
+    """Leave one side without clients. An operation is a second. It must then still serve."""
+    seconds = math.ceil(timing.seconds)
+    with _breaking(together):
+        settling.settle(server)
+        together.wait()
+        before = settling.cpu_by_kind(server)
+        time.sleep(seconds)
+        used = settling.cpu_by_kind(server) - before
+        together.wait()
+    check = rounds.one_round(server, Case("mixed"), IDLE_CHECK)
+    return Spent(used, ops=seconds, bad=check.bad)
+
+
+@contextlib.contextmanager
+def _breaking(together: threading.Barrier) -> Iterator[None]:
+    """After an error, keep the other side from waiting."""
+    try:
+        yield
+    except BaseException:
+        together.abort()
+        raise
+
+
 def _round(
     server: Contender,
     case: Case,
     timing: Timing,
-    idle: Mapping[str, float],
+    idle: Mapping[str, Mapping[str, float]],
     together: threading.Barrier,
 ) -> Spent:
-    """Run a case on one side. `idle` has the share of a core for timers, by kind of process."""
+    """Run a case on one side. `idle` has the share of a core for timers, by side and kind of
+    process. They are subtracted for the wait after the load, which an idle server would spend too.
+    """
     spent = Spent()
 
     @contextlib.contextmanager
@@ -93,21 +130,19 @@ def _round(
         settling.settle(server)
         with settling.evicting(server, case.evicted_percent):
             together.wait()
-            before, began = settling.cpu_by_kind(server), time.monotonic()
+            before = settling.cpu_by_kind(server)
             read_before = settling.disk_read_bytes(server)
             yield
+            ended = time.monotonic()
             settling.settle(server)
-        used, seconds = settling.cpu_by_kind(server), time.monotonic() - began
+        used, seconds = settling.cpu_by_kind(server), time.monotonic() - ended
         for kind in used:
-            spent.cpu_s[kind] = used[kind] - before[kind] - idle.get(kind, 0) * seconds
+            spent.cpu_s[kind] = used[kind] - before[kind] - idle[server.name].get(kind, 0) * seconds
         spent.read_bytes = settling.disk_read_bytes(server) - read_before
         together.wait()  # a clean-up would disturb the other side
 
-    try:
+    with _breaking(together):
         result = rounds.one_round(server, case, timing, around=metered())
-    except BaseException:
-        together.abort()
-        raise
     if result.complaints:
         progress(result.complaints)
     spent.ops, spent.bad = result.load_ops, result.bad
@@ -132,7 +167,10 @@ def _pair(commands: Sequence[list[str]], members: int, stage: Stage) -> Iterator
         if stage.is_large and stage.size == growth.SIZE:
             data = stack.enter_context(folder_for("tree"))
             fill(data, growth.znodes(stage.keys))
-        start = partial(servers.ensemble, settings=SETTINGS, data=data, distant=stage.is_distant)
+        sasl = stack.enter_context(servers.sasl_settings()) if stage.has_sasl else {}
+        start = partial(
+            servers.ensemble, settings=SETTINGS | sasl, data=data, distant=stage.is_distant
+        )
         pair = [
             stack.enter_context(start(name, [command] * members))
             for name, command in zip(SIDES, commands, strict=True)
@@ -140,6 +178,11 @@ def _pair(commands: Sequence[list[str]], members: int, stage: Stage) -> Iterator
         if not data and not stage.is_emptied:
             _on_both(partial(rounds.populate, znodes=stage), pair)
         yield pair
+
+
+def _timers(server: Contender) -> tuple[str, dict[str, float]]:
+    settling.settle(server)
+    return server.name, settling.idle_shares(server)
 
 
 def compare(options: Namespace, _: contextlib.ExitStack) -> bool:
@@ -151,25 +194,28 @@ def compare(options: Namespace, _: contextlib.ExitStack) -> bool:
     sides = zip(SIDES, commands, (options.env, options.tested_env), strict=True)
     for name, command, variables in sides:
         print(f"- {name}: {servers.described(command)}", *variables, flush=True)
-    lines = []
+    lines, ratios = [], {}
     for stage, cases in rounds.stages(options.cases).items():
         with _pair(commands, options.members, stage) as pair:
-            idle: Counter[str] = Counter()
+            idle: dict[str, dict[str, float]] = {}
             for case in cases:
                 _on_both(partial(rounds.prepare, case=case), pair)
-                _on_both(partial(rounds.window, case=case, timing=WARM_UP), pair)
-                if not idle:  # the mean of both sides: a sample's error then cancels in the ratio
-                    _on_both(settling.settle, pair)
-                    for shares in _on_both(settling.idle_shares, pair):
-                        idle.update({kind: share / 2 for kind, share in shares.items()})
-                one = partial(_round, case=case, timing=options.timing, idle=idle)
+                if case.workload == IDLE:
+                    one = partial(_idle_round, timing=options.timing)
+                else:
+                    _on_both(partial(rounds.window, case=case, timing=WARM_UP), pair)
+                    idle = idle or dict(_on_both(_timers, pair))
+                    one = partial(_round, case=case, timing=options.timing, idle=idle)
                 spent = [
                     _on_both(partial(one, together=threading.Barrier(2)), pair)
                     for _ in range(options.rounds)
                 ]
-                lines.append(cells(case, *zip(*spent, strict=True), options.members))
+                earlier, later = zip(*spent, strict=True)
+                lines.append(cells(case, earlier, later, options.members))
+                if "invalid" not in lines[-1]:
+                    ratios[case] = cost_us(later) / cost_us(earlier)
                 progress(" | ".join(lines[-1]))
-    print(f"\n{markdown(HEAD, lines)}\n")
+    print(f"\n{markdown(HEAD, lines)}\n\n{mean(ratios)}\n")
     print(
         f"CPU time per operation and member, with {options.members} members on each side. "
         f"{options.rounds} rounds of {options.seconds:g} s. A pair of figures is earlier / later."

@@ -21,8 +21,10 @@ from statistics import geometric_mean
 from tests.performance.bench import mixes, settling, warmth
 from tests.performance.bench.compare import Contender, Row
 from tests.performance.bench.generator import (
+    BY_CPU_TIME,
     KEYS,
     OPEN,
+    REGISTRY,
     BenchError,
     Case,
     Result,
@@ -33,10 +35,12 @@ from tests.performance.bench.warmth import WarmUp
 
 DELETE = "delete"
 """The workload that creates the znodes of its case, unmeasured, and deletes them by multis."""
-WITHOUT_TREE = (DELETE, "create", "create-delete", "ephemeral", *mixes.WORKLOADS)
+WITHOUT_TREE = (DELETE, "create", "create-delete", "ephemeral", *BY_CPU_TIME, *mixes.WORKLOADS)
 MIXED = tuple(map(parse_case, ("set@64x1", "get@64x1", "multi@64x1", "create@64x1", "solr@3")))
 """The load that warms up a new JVM."""
 MIXED_WINDOW = Timing(0.8, 0.1)
+MIXED_MEMBERS = 1000
+"""A larger registry would spend the time of that load on its set-up."""
 WINDOW = Timing(0.3, 0.1)
 WINDOW_DELETES = 10_000
 OPEN_TIMING = Timing(60.0, 5.0)
@@ -86,6 +90,12 @@ def cpu_us(*results: Result) -> float:
     return used_s * 1e6 / max(sum(result.load_ops for result in results), 1)
 
 
+def serving_us(*results: Result) -> float:
+    """As `cpu_us`, without a JVM's compilers, which a server that has run for days leaves idle."""
+    compiling_s = sum(result.compilers_cpu_s for result in results)
+    return cpu_us(*results) - compiling_s * 1e6 / max(sum(one.load_ops for one in results), 1)
+
+
 def thread_us(result: Result) -> float:
     """The CPU time of the busiest thread of all members for one operation."""
     return result.thread_cpu_s * 1e6 / max(result.load_ops, 1)
@@ -100,6 +110,7 @@ class Stage:
     is_emptied: bool
     """Whether each round creates and deletes the znodes."""
     is_distant: bool
+    has_sasl: bool = False
 
     @property
     def is_large(self) -> bool:
@@ -111,6 +122,8 @@ def stages(cases: Sequence[Case]) -> dict[Stage, list[Case]]:
     groups: dict[Stage, list[Case]] = {}
     for case in cases:
         stage = Stage(case.size, case.keys, case.workload == DELETE, bool(case.apart_ms))
+        if case.workload in BY_CPU_TIME:  # each run creates its own znodes
+            stage = replace(stage, keys=KEYS, has_sasl=True)
         groups.setdefault(stage, []).append(case)
     return groups
 
@@ -146,7 +159,8 @@ def one_round(
         return _remove(server, case, *options, around=around)
     if case.workload in WITHOUT_TREE:
         options = (*options, "--root", "/zkbench-new")
-        return _run(server, replace(case, keys=10), timing, *options, around=around)
+        keys = case.keys if case.workload in REGISTRY else 10
+        return _run(server, replace(case, keys=keys), timing, *options, around=around)
     return _run(server, case, timing, "--no-setup", *options, around=around)
 
 
@@ -162,10 +176,11 @@ def window(server: Contender, case: Case, timing: Timing = WINDOW, *options: str
 def warm_jvm(server: Contender, members: int, cases: Sequence[Case]) -> WarmUp:
     """Warm up new JVMs for these cases. A window is the geometric mean of several rates."""
     applications = [case for case in cases if case.workload in mixes.WORKLOADS]
-    load = dict.fromkeys((*MIXED, *applications))
+    recipes = [replace(case, keys=MIXED_MEMBERS) for case in cases if case.workload in BY_CPU_TIME]
+    load = dict.fromkeys((*MIXED, *applications), MIXED_WINDOW) | dict.fromkeys(recipes, WINDOW)
 
     def mixed() -> float:
-        rates = (window(server, case, MIXED_WINDOW, *MIXED_ROOT) for case in load)
+        rates = (window(server, case, timing, *MIXED_ROOT) for case, timing in load.items())
         return geometric_mean(max(rate, 1) for rate in rates)
 
     populate(server, MIXED[0], *MIXED_ROOT)
@@ -248,11 +263,13 @@ def rows(
     for case in cases:
         warm_ups, round_trips_ms = {}, {}
         for server in both:
-            prepare(server, case)
+            # With the delay, a window of these cases would hold one or two operations.
+            prepare(server, replace(case, apart_ms=0) if case.counts_round_trips else case)
             warm_ups[server.name] = warmth.warm_up(partial(window, server, case), warmth.CASE)
             say(f"{case}: warm-up of {server.name}: {warm_ups[server.name]}")
             settling.settle(server)
             if server.distance:
+                server.distance.set(case.apart_ms)
                 round_trips_ms[server.name] = server.distance.round_trip_ms()
         plan = open_timing if case.workload == OPEN else timing, rounds
         row = Measured(case, _alternate(both, case, *plan), warm_ups, round_trips_ms)

@@ -20,7 +20,7 @@ from pathlib import Path
 from tests.performance.bench import bulk, disturbance, floor, growth, servers, targets
 from tests.performance.bench import rounds as measuring
 from tests.performance.bench.compare import Contender, parse_with_cases
-from tests.performance.bench.generator import Timing, build, parse_case
+from tests.performance.bench.generator import Case, Timing, build, parse_case
 from tests.performance.bench.large import scenario
 from tests.performance.bench.rounds import Stage
 from tests.performance.bench.targets import BASE, ZKD, Section
@@ -33,9 +33,10 @@ def _both(section: Section, stage: Stage, options: Namespace) -> Iterator[list[C
     own = {"frontends": str(options.frontends)}
     with contextlib.ExitStack() as stack:
         stores = stack.enter_context(servers.tls_stores()) if options.tls else None
+        sasl = stack.enter_context(servers.sasl_settings()) if stage.has_sasl else {}
 
         def start(name: str, command: list[str], settings: dict[str, str]) -> Contender:
-            commands = [command] * section.members
+            commands, settings = [command] * section.members, settings | sasl
             return stack.enter_context(
                 servers.ensemble(name, commands, settings, tls=stores, distant=stage.is_distant)
             )
@@ -43,7 +44,7 @@ def _both(section: Section, stage: Stage, options: Namespace) -> Iterator[list[C
         if options.python:
             base = start(section.base, servers.zkd_command(options.python), own)
         else:
-            base = start(section.base, servers.apache_command(), {})
+            base = start(section.base, servers.apache_command(jaas=sasl.get(servers.JAAS_FILE)), {})
         yield [base, start(ZKD, servers.zkd_command(), own)]
 
 
@@ -64,8 +65,9 @@ def _measure(section: Section, options: Namespace) -> Iterator[None]:
     plan = options.timing, options.rounds, progress, options.open_timing
     for stage, cases in measuring.stages(section.cases).items():
         with _both(section, stage, options) as both:
-            jvms = None if options.python else measuring.warm_jvm(both[0], section.members, cases)
-            if jvms:
+            jvms = None
+            if not options.python and not all(case.counts_round_trips for case in cases):
+                jvms = measuring.warm_jvm(both[0], section.members, cases)
                 progress(f"{section.title}: new JVMs under mixed load: {jvms}")
             for row in measuring.rows(both, cases, *plan):
                 section.rows.append(replace(row, jvms=jvms))
@@ -90,14 +92,20 @@ def _other_table(options: Namespace) -> tuple[str, str, int] | None:
     return None
 
 
+def cases_by_members(options: Namespace) -> dict[int, list[Case]]:
+    """Without `--members`, five voters run only their own group."""
+    if options.members or options.only == "five":
+        return dict.fromkeys(options.members or [5], options.cases)
+    five = {} if options.only or options.case else {5: list(map(parse_case, targets.FIVE))}
+    return {1: options.cases, 3: options.cases} | five
+
+
 def _compare(options: Namespace) -> bool:
     began, out = time.monotonic(), options.out
     base = targets.EARLIER if options.python else BASE
     sections = [
-        Section(
-            count, [c for c in options.cases if count > 1 or not c.apart_ms], base, not options.tls
-        )
-        for count in options.members
+        Section(count, [c for c in cases if count > 1 or not c.apart_ms], base, not options.tls)
+        for count, cases in cases_by_members(options).items()
     ]
     pythons = {ZKD: None} | ({base: options.python} if options.python else {})
     builds = [
@@ -135,7 +143,7 @@ def sizes(text: str) -> list[int]:
 
 def main(command: CommandLine) -> bool:
     option = command.option
-    option("--members", [], "servers of each kind; may be repeated (default: 1, 3)", type=int)
+    option("--members", [], "servers of each kind; may be repeated (default: 1, 3, 5)", type=int)
     option("--only", None, "one group of cases", choices=targets.GROUPS)
     option("--frontends", 1, "zkd's front-ends")
     option("--python", None, "compare with the zkd of this Python, not with Apache ZooKeeper")
@@ -153,8 +161,7 @@ def main(command: CommandLine) -> bool:
     options.open_timing = Timing(options.open_seconds, min(open_loop.warmup, options.open_seconds))
     if options.only:
         options.cases = list(map(parse_case, targets.GROUPS[options.only]))
-    options.members = options.members or [1, 3]
-    if min(options.frontends, *options.members) < 1:
+    if min([options.frontends, *options.members]) < 1:
         command.error("--members and --frontends must be at least 1")
     if options.large is not None and options.large < scenario.SMALL_KEYS:
         command.error(f"--large must be at least {scenario.SMALL_KEYS}")

@@ -36,7 +36,10 @@ LINES = {
 }
 
 
-def apache_command(heap_mib: int = 1000) -> list[str]:
+JAAS_FILE = "java.security.auth.login.config"
+
+
+def apache_command(heap_mib: int = 1000, jaas: str | None = None) -> list[str]:
     """The start of Apache ZooKeeper, but for the configuration file; BenchError without one."""
     try:
         classpath = apache.chosen_classpath()
@@ -45,7 +48,7 @@ def apache_command(heap_mib: int = 1000) -> list[str]:
     return [
         "java", f"-Xmx{heap_mib}m", *os.environ.get("APACHE_ZK_JVMFLAGS", "").split(),
         "-Dzookeeper.admin.enableServer=false", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-        "-cp", classpath, apache.MAIN_CLASS,
+        *([f"-D{JAAS_FILE}={jaas}"] if jaas else []), "-cp", classpath, apache.MAIN_CLASS,
     ]  # fmt: skip
 
 
@@ -164,6 +167,20 @@ def tls_stores() -> Iterator[dict[str, str]]:
             "ssl.keyStore.location": str(ca.issue("all")),
             "ssl.trustStore.location": str(ca.trusted),
             "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        }
+
+
+@contextmanager
+def sasl_settings(password: str = "secret") -> Iterator[dict[str, str]]:
+    """Settings with which servers of both kinds accept zkbench's login by SASL. Apache ZooKeeper
+    needs the value of `JAAS_FILE` in its command, too."""
+    with tempfile.NamedTemporaryFile("w", prefix="zkd-bench-jaas-") as file:
+        module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+        print(f'Server {{ {module} user_bench="{password}"; }};', file=file, flush=True)
+        yield {
+            JAAS_FILE: file.name,
+            "authProvider.sasl": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+            "fips-mode": "false",
         }
 
 

@@ -5,13 +5,28 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import geometric_mean
 
 from tests.performance.bench import mixes
 from tests.performance.bench.compare import Ratio, p99
-from tests.performance.bench.generator import KEYS, OPEN, Case, Result, parse_case
-from tests.performance.bench.rounds import DELETE, Measured, cpu_us, sustained_rate, thread_us
+from tests.performance.bench.generator import (
+    BY_CPU_TIME,
+    IDLE,
+    KEYS,
+    OPEN,
+    Case,
+    Result,
+    parse_case,
+)
+from tests.performance.bench.rounds import (
+    DELETE,
+    Measured,
+    cpu_us,
+    serving_us,
+    sustained_rate,
+    thread_us,
+)
 from tests.runner import markdown
 
 BASE, EARLIER, ZKD = "Apache", "earlier zkd", "zkd"
@@ -43,8 +58,30 @@ DISTANT: dict[str, dict[int, float]] = {
     "set@1x1/30ms": {3: 1.7},
     "set@64x1/30ms": {},
 }
-GROUPS = {"published": PUBLISHED, "further": FURTHER, "distant": DISTANT}
-TARGETS = PUBLISHED | FURTHER | DISTANT
+RECIPES: dict[str, dict[int, float]] = {
+    "list@8x1:100:2001": {1: 2.0},
+    "list@8x1:100:20000": {1: 2.0},
+    "relist@200x1:100:5000": {1: 2.0},
+    "get-ephemerals@1x1:100:5000": {1: 1.0},
+    "lock@10x1": {},
+    "connect-digest@32x1": {},
+    "connect-sasl@32x1": {1: 0.7},
+    "close@4x1:100:40000": {},
+}
+"""Each target is the least ratio of Apache ZooKeeper's CPU time to zkd's."""
+ROUND_TRIPS: dict[str, dict[int, float]] = {
+    "sync@1x1/100ms": {3: 1.1},
+    "set-beside-syncs@4x1/100ms": {3: 1.1},
+    "reconnect@1x1/100ms": {3: 2.2},
+}
+"""Each target is the most round trips that an operation of zkd may take on average."""
+FIVE = ("get@64x1", "set@64x1", "set@1x1", "set@1x1/30ms", *ROUND_TRIPS)
+"""The cases of five voters, where a follower and the leader are no quorum. They have no targets."""
+GROUPS = {
+    "published": PUBLISHED, "further": FURTHER, "distant": DISTANT, "recipes": RECIPES,
+    "round-trips": ROUND_TRIPS, "five": FIVE,
+}  # fmt: skip
+TARGETS = PUBLISHED | FURTHER | DISTANT | RECIPES | ROUND_TRIPS
 EARLIER_TARGETS = {"set@64x1/30ms": {3: 1.25}}
 """The least ratios to the rates of zkd 1.2.0."""
 MEAN_TARGETS = {3: 1.0}
@@ -60,6 +97,10 @@ HEAD = (
     "Target", "Met",
 )  # fmt: skip
 DISTANT_HEAD = (*HEAD, "{} p50 ms", f"{ZKD} p50 ms", f"Round trip, {{}} / {ZKD} ms")
+CPU_HEAD = (*HEAD[:3], "{} CPU µs", f"{ZKD} CPU µs", "CPU ratio", "Target", "Met")
+ROUND_TRIPS_HEAD = (
+    "Case", "{} round trips", f"{ZKD} round trips", f"Medians, {{}} / {ZKD}", "Target", "Met",
+)  # fmt: skip
 OPEN_HEAD = (
     "Latency", "{} ms", f"{ZKD} ms", "Ratio", "Target", "Met",
     f"Generator's delay, {{}} / {ZKD} ms", "Generator",
@@ -78,7 +119,8 @@ class Section:
 
     @property
     def title(self) -> str:
-        return {1: "One server", 3: "Three servers"}.get(self.members, f"{self.members} servers")
+        titles = {1: "One server", 3: "Three servers", 5: "Five servers"}
+        return titles.get(self.members, f"{self.members} servers")
 
     @property
     def names(self) -> tuple[str, str]:
@@ -98,6 +140,8 @@ def name(case: Case) -> str:
         parts = ["delete by multis"]
     if case.workload == OPEN:
         parts = ["open loop"]
+    if case.workload == IDLE:
+        parts = ["an idle second"]
     if case.size != Case.__dataclass_fields__["size"].default:
         parts.append(f"{case.size / 1000:g} kB")
     if case.keys != KEYS:
@@ -129,7 +173,8 @@ def _flaw(row: Measured) -> str:
     runs = [run for results in row.runs.values() for run in results]
     if row.bad or not all(run.ops for run in runs):
         return "invalid"
-    if row.case.workload == "set" and any(run.p50_us < 1000 * row.case.apart_ms for run in runs):
+    needs_leader = row.case.workload == "set" or row.case.counts_round_trips
+    if needs_leader and any(run.p50_us < 1000 * row.case.apart_ms for run in runs):
         return "not delayed"
     if overloaded := _overloaded(row):
         return f"not sustained by {' and '.join(overloaded)}"
@@ -174,6 +219,42 @@ def cells(section: Section, row: Measured) -> list[str]:
     return line
 
 
+def _cpu_cells(section: Section, row: Measured) -> list[str]:
+    base, zkd = (serving_us(*row.runs[server]) for server in section.names)
+    each = None if _flaw(row) else row.ratio(ZKD, section.base, serving_us)
+    return [
+        name(row.case),
+        *(f"{sustained_rate(*row.runs[server]):,.0f}" for server in section.names),
+        *(f"{used / section.members:,.1f}" for used in (base, zkd)),
+        _range(replace(each, median=base / zkd)) if each else _flaw(row),
+        *_verdict(each and base / zkd, _target(section, row.case)),
+    ]
+
+
+def _round_trip_cells(section: Section, row: Measured) -> list[str]:
+    def trips(latency: Callable[[Result], float]) -> list[float]:
+        return [row.median(s, latency) / 1000 / row.round_trips_ms[s] for s in section.names]
+
+    flaw, means = _flaw(row), trips(lambda run: run.mean_us)
+    return [
+        name(row.case),
+        *(flaw or f"{one:.2f}" for one in means),
+        flaw or " / ".join(f"{one:.2f}" for one in trips(lambda run: run.p50_us)),
+        *_verdict(None if flaw else means[1], _target(section, row.case), operator.le),
+    ]
+
+
+def _head(case: Case) -> Sequence[str]:
+    """The head of the table to which a case belongs."""
+    if case.workload == OPEN:
+        return OPEN_HEAD
+    if case.workload in BY_CPU_TIME:
+        return CPU_HEAD
+    if case.counts_round_trips:
+        return ROUND_TRIPS_HEAD
+    return DISTANT_HEAD if case.apart_ms else HEAD
+
+
 def _figure(kind: str, figure: str) -> Callable[[Result], float]:
     return lambda result: getattr(result, kind)[figure]
 
@@ -194,9 +275,10 @@ def _latency_cells(section: Section, row: Measured, kind: str, figure: str) -> l
 
 
 def lines(section: Section, row: Measured) -> list[list[str]]:
-    """The lines of a row in its table: one for a rate, and one for each latency of an open loop."""
-    if row.case.workload != OPEN:
-        return [cells(section, row)]
+    """The lines of a row in its table: one for each latency of an open loop, or else just one."""
+    if (head := _head(row.case)) != OPEN_HEAD:
+        line = {CPU_HEAD: _cpu_cells, ROUND_TRIPS_HEAD: _round_trip_cells}.get(head, cells)
+        return [line(section, row)]
     return [_latency_cells(section, row, kind, figure) for kind in KINDS for figure in FIGURES]
 
 
@@ -226,12 +308,11 @@ def mean(section: Section) -> str:
 
 
 def _results(section: Section) -> str:
-    rates = [row for row in section.rows if row.case.workload != OPEN]
     parts = [f"### {section.title}"]
-    if near := [cells(section, row) for row in rates if not row.case.apart_ms]:
-        parts += [section.table(HEAD, near), mean(section)]
-    if distant := [cells(section, row) for row in rates if row.case.apart_ms]:
-        parts.append(section.table(DISTANT_HEAD, distant))
+    for head in (HEAD, CPU_HEAD, DISTANT_HEAD, ROUND_TRIPS_HEAD):
+        if found := [lines(section, row)[0] for row in section.rows if _head(row.case) == head]:
+            parts.append(section.table(head, found))
+            parts += [mean(section)] if head == HEAD else []
     parts += [_open_loop(section, row) for row in section.rows if row.case.workload == OPEN]
     return "\n\n".join(parts)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+from argparse import Namespace
 from collections import Counter
 from dataclasses import replace
 
@@ -26,6 +27,7 @@ from tests.performance.bench.generator import BenchError, Case, Result, Timing, 
 from tests.performance.bench.growth import Grown, znodes
 from tests.performance.bench.releases import Spent
 from tests.performance.bench.rounds import Measured
+from tests.performance.bench.run import cases_by_members
 from tests.performance.bench.targets import BASE, EARLIER, ZKD, Section
 from tests.performance.bench.warmth import WarmUp
 
@@ -187,8 +189,24 @@ def test_the_geometric_mean_needs_the_published_cases_and_takes_no_other():
 
 def test_each_size_of_tree_and_value_has_its_own_servers():
     groups = rounds.stages(list(map(parse_case, targets.TARGETS))).values()
-    assert [len(cases) for cases in groups] == [13, 1, 1, 1, 1, 1, 4]
-    assert all(len({(case.size, case.keys) for case in cases}) == 1 for cases in groups)
+    assert [len(cases) for cases in groups] == [13, 1, 1, 1, 1, 1, 7, 8]
+    *with_trees, recipes = groups
+    assert all(len({(case.size, case.keys) for case in cases}) == 1 for cases in with_trees)
+    assert all(case.workload in rounds.WITHOUT_TREE for case in recipes)
+
+
+@pytest.mark.parametrize(
+    ("given", "sizes"),
+    [
+        ({}, {1: 1, 3: 1, 5: len(targets.FIVE)}),
+        ({"only": "recipes"}, {1: 1, 3: 1}),
+        ({"only": "five"}, {5: 1}),
+        ({"members": [5]}, {5: 1}),
+    ],
+)
+def test_five_voters_run_their_own_group_unless_they_are_asked_for(given, sizes):
+    options = Namespace(**{"members": [], "only": None, "case": [], "cases": [Case("get")]} | given)
+    assert {count: len(cases) for count, cases in cases_by_members(options).items()} == sizes
 
 
 def test_distant_members_show_their_latency_and_have_a_target_for_each_reference():
@@ -200,6 +218,30 @@ def test_distant_members_show_their_latency_and_have_a_target_for_each_reference
     assert distant(EARLIER, 33_000)[7:] == ["1.25", "yes", "61.00", "33.00", "30.01 / 30.04"]
     assert distant(BASE, 33_000)[7:9] == ["-", "-"]
     assert distant(BASE, 29_000)[3] == "not delayed"
+
+
+def test_a_recipe_is_judged_by_cpu_time_without_the_compilers():
+    def listing(**changes):
+        apache = [loaded(1000, compilers_cpu_s=0.1)]
+        row = measured("list@8x1:100:2001", apache, [loaded(2000, **changes)])
+        return targets.lines(Section(1), row)[0][3:]
+
+    assert listing() == ["200.0", "150.0", "1.33 (1.33 to 1.33)", "2.00", "NO"]
+    assert listing(bad=1)[2:] == ["invalid", "2.00", "-"]
+
+
+def test_round_trips_are_judged_by_their_mean_and_must_reach_the_leader():
+    def syncs(mean_us, p50_us):
+        runs = {
+            BASE: [loaded(10, mean_us=101_000, p50_us=101_000)],
+            ZKD: [loaded(10, mean_us=mean_us, p50_us=p50_us)],
+        }
+        row = Measured(parse_case("sync@1x1/100ms"), runs, {}, {BASE: 100.0, ZKD: 100.0})
+        return targets.lines(Section(3), row)[0][1:]
+
+    assert syncs(104_000, 103_000) == ["1.01", "1.04", "1.01 / 1.03", "1.10", "yes"]
+    assert syncs(140_000, 103_000)[-1] == "NO"
+    assert syncs(500, 500)[1:] == ["not delayed", "not delayed", "1.10", "-"]
 
 
 def paced(reads, writes, delays):
@@ -288,6 +330,13 @@ def test_the_cost_of_a_release_is_that_of_all_rounds_and_processes():
     assert cells[1:7] == ["100.0", "50.0", "0.500", "1.00 0.33", "0.0 / 0.0", "90.0 / 45.0"]
     assert cells[-2:] == ["20 / 10", "200 / 400"]
     assert releases.cells(Case("set"), earlier, [spent(100, 1, bad=1)] * 2, 3)[3] == "invalid"
+
+
+def test_the_mean_cost_of_a_release_needs_the_published_cases_and_takes_no_other():
+    ratios = dict.fromkeys(map(parse_case, releases.CASES), 0.9) | {Case("idle"): 0.1}
+    assert releases.mean(ratios).endswith("16 published cases: 0.900.")
+    del ratios[parse_case("set@1x1")]
+    assert releases.mean(ratios).endswith("none.")
 
 
 # ---- Bulk changes

@@ -3,7 +3,7 @@
 
 struct thread { int pid, tid; uint64_t ran_ns; };
 struct threads { struct thread *at; size_t n; };
-struct busiest { double cpu_s; char name[64]; };
+struct busiest { double cpu_s, compilers_cpu_s; char name[64]; };
 
 /* The first line of a thread's file in /proc; empty if the thread has ended. */
 static void thread_line(int pid, int tid, const char *file, char *line, int room)
@@ -63,20 +63,24 @@ static bool compiles(const struct thread *t)
 	return !strcmp(name, "C1 CompilerThre") || !strcmp(name, "C2 CompilerThre");
 }
 
-/* The thread that has run longest since `before`, which is freed. */
+/* The thread that has run longest since `before`, which is freed, and the compilers' time. */
 static struct busiest busiest_since(struct threads before)
 {
 	struct threads now = server_threads();
 	struct thread most = { 0 };
+	uint64_t compiled_ns = 0;
 	for (size_t i = 0; i < now.n; i++) {
 		struct thread t = now.at[i];
 		for (size_t k = 0; k < before.n; k++)
 			if (before.at[k].tid == t.tid && before.at[k].ran_ns <= t.ran_ns)
 				t.ran_ns -= before.at[k].ran_ns;
-		if (t.ran_ns > most.ran_ns && !compiles(&t))
+		if (compiles(&t))
+			compiled_ns += t.ran_ns;
+		else if (t.ran_ns > most.ran_ns)
 			most = t;
 	}
-	struct busiest found = { .cpu_s = (double)most.ran_ns / 1e9 };
+	struct busiest found = { .cpu_s = (double)most.ran_ns / 1e9,
+		.compilers_cpu_s = (double)compiled_ns / 1e9 };
 	name_thread(&most, found.name, sizeof found.name);
 	free(before.at);
 	free(now.at);

@@ -50,15 +50,21 @@
 
 enum {
 	OP_CREATE = 1, OP_DELETE = 2, OP_EXISTS = 3, OP_GET = 4, OP_SET = 5, OP_CHILDREN = 8,
-	OP_CHILDREN2 = 12, OP_CHECK = 13, OP_MULTI = 14, OP_AUTH = 100, OP_CLOSE = -11
+	OP_SYNC = 9, OP_CHILDREN2 = 12, OP_CHECK = 13, OP_MULTI = 14, OP_AUTH = 100, OP_SASL = 102,
+	OP_EPHEMERALS = 103, OP_WHO_AM_I = 107, OP_CLOSE = -11
 };
+enum { EPHEMERAL = 1, SEQUENTIAL = 2, SEQUENCE_DIGITS = 10 };
 enum { ERR_OK = 0, ERR_NONODE = -101, ERR_NODEEXISTS = -110 };
-enum { XID_EVENT = -1, XID_AUTH = -4, EVENT_CHANGED = 3, STATE_CONNECTED = 3 };
+enum { XID_EVENT = -1, XID_AUTH = -4, STATE_CONNECTED = 3 };
+enum { EVENT_DELETED = 2, EVENT_CHANGED = 3, EVENT_CHILDREN = 4 };
 enum { STAT_BYTES = 68, PASSWORD_BYTES = 16, PATH_MAX_BYTES = 1024, SERVERS_MAX = 16 };
 enum { PER_GROUP = 1000, LISTED_CHILDREN = 10, MULTI_SETS = 5, DRAIN_SECONDS = 30 };
 enum { MULTI_MAX_BYTES = 900000, CREATE_OVERHEAD_BYTES = 64 };   /* within jute.maxbuffer */
 #define FRAME_MAX (256u << 20)
 #define NS 1000000000ull
+#define MEMBER "member-"
+#define LOGIN_USER "bench"   /* servers.py has the same user and password */
+#define LOGIN_PASSWORD "secret"
 
 enum bad { BAD_ORDER, BAD_ERROR, BAD_ZXID, BAD_DATA, BAD_STAT, BAD_PATH, BAD_STALE, BAD_CONFLICT,
 	BAD_EVENT, BAD_CLOSED, BAD_FORMAT, BAD_KINDS };
@@ -72,7 +78,7 @@ static struct {
 	int conns, depth, size, keys, batch, timeout_ms, opening, read_rate, write_rate;
 	double seconds, warmup, reads;
 	uint64_t seed;
-	bool json, no_setup, pause;
+	bool json, no_setup, pause, sasl;
 } opt = {
 	.servers = "127.0.0.1:2181", .workload = "get", .root = "/zkbench", .pids = "", .label = "",
 	.acl = "world:anyone",
@@ -453,10 +459,11 @@ static struct stat_ take_stat(struct body *b)
 struct pend { int32_t xid, op; uint32_t key, count; uint64_t sent, stamp; int64_t floor; };
 
 #include "tls.h"
+#include "sasl.h"
 
 enum state { OFF, CONNECTING, GREETING, LOGGING_IN, READY, CLOSING, DEAD };
 struct conn {
-	int fd, id;
+	int fd, id, server;
 	void *ssl;                  /* NULL without --tls */
 	enum state state;
 	bool want_out, closed_ok;
@@ -469,6 +476,12 @@ struct conn {
 	uint64_t made;              /* create workloads: own nodes asked for */
 	int32_t seen;               /* watch: the version read last */
 	bool armed, fired;          /* watch: a watch stands; the last write's event has come */
+	int32_t next_op;            /* lock: the recipe's next step */
+	uint32_t ticket;            /* lock: the sequence number of its znode */
+	bool resumes;               /* reconnect: the next connection continues the session */
+	int64_t session;
+	uint8_t password[PASSWORD_BYTES];
+	char proof[MD5_HEX_ROOM];   /* SASL: what the server must answer; empty before its challenge */
 };
 
 static struct sockaddr_storage addresses[SERVERS_MAX];
@@ -553,7 +566,7 @@ static void frame_end(struct conn *c, size_t start)
 
 static void conn_open(struct conn *c)
 {
-	int server = c->id % server_count, one = 1;
+	int server = c->server, one = 1;
 	c->fd = socket(addresses[server].ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 	if (c->fd < 0)
 		die("socket: %s", strerror(errno));
@@ -568,12 +581,12 @@ static void conn_open(struct conn *c)
 	c->zxid = 0;
 	c->closed_ok = false;
 	size_t start = frame_start(c);
-	uint8_t password[PASSWORD_BYTES] = { 0 };
+	uint8_t none[PASSWORD_BYTES] = { 0 };
 	put_int(&c->out, 0);
 	put_long(&c->out, 0);
 	put_int(&c->out, opt.timeout_ms);
-	put_long(&c->out, 0);
-	put_buffer(&c->out, password, sizeof password);
+	put_long(&c->out, c->resumes ? c->session : 0);
+	put_buffer(&c->out, c->resumes ? c->password : none, PASSWORD_BYTES);
 	put_bool(&c->out, false);
 	frame_end(c, start);
 	watch_socket(c, EPOLL_CTL_ADD, true);
@@ -587,6 +600,7 @@ static struct conn *conns_new(int n, int depth)
 		ring *= 2;
 	for (int i = 0; i < n; i++) {
 		all[i].id = i;
+		all[i].server = i % server_count;
 		all[i].fd = -1;
 		all[i].ring = ring;
 		all[i].pend = calloc(ring, sizeof *all[i].pend);
@@ -612,6 +626,7 @@ static void conns_free(struct conn *all, int n)
 /* What the generator knows of a key: the newest state that anybody was told. */
 struct key { int64_t mzxid; uint64_t stamp; int32_t version; bool missing, other; };
 static struct key *keys;
+static bool keys_are_members;   /* the ephemeral children of one parent, for recipes.h */
 static uint64_t *pattern;
 static uint64_t next_stamp;   /* begins at the time in ns, so that no run repeats another's stamps */
 
@@ -683,6 +698,10 @@ static const char *key_path(uint32_t key)
 {
 	static char text[PATH_MAX_BYTES];
 	static size_t prefix;
+	if (keys_are_members) {
+		snprintf(text, sizeof text, "%s/members/" MEMBER "%0*u", opt.root, SEQUENCE_DIGITS, key);
+		return text;
+	}
 	if (!prefix)
 		prefix = (size_t)snprintf(text, sizeof text, "%s/keys/", opt.root);
 	char *at = put_digits(text + prefix, key / PER_GROUP, 5);
@@ -725,6 +744,14 @@ static struct pend *ask_read(struct conn *c, int op, const char *path, bool watc
 	put_bool(&c->out, watch);
 	end(c, start);
 	return p;
+}
+
+static void ask_path(struct conn *c, int op, const char *path)
+{
+	size_t start;
+	begin(c, op, &start);
+	put_string(&c->out, path);
+	end(c, start);
 }
 
 static void put_scheme_and_rest(struct buf *b, const char *text)   /* SCHEME:REST */
@@ -852,7 +879,7 @@ static void check_path(struct body *b, const char *want)
 	int32_t n;
 	const uint8_t *at = take_buffer(b, &n);
 	if (b->short_ || n != (int32_t)strlen(want) || memcmp(at, want, (size_t)n))
-		wrong(BAD_PATH, "created %.*s, not %s", b->short_ ? 0 : n, (const char *)at, want);
+		wrong(BAD_PATH, "%.*s, not %s", b->short_ ? 0 : n, (const char *)at, want);
 }
 
 /* -------------------------------------------------------------------------------------- driver */
@@ -866,6 +893,7 @@ struct phase {
 	void (*idle)(void);          /* after each round of epoll */
 	int depth;
 	bool writes;                 /* each reply must bring a zxid that is new to the session */
+	bool counts;                 /* it calls count_op itself, as a phase with `event` does too */
 	uint64_t warm, from, until;  /* count what is answered in [from, until); until 0: to the end */
 };
 static const struct phase *phase;
@@ -898,17 +926,34 @@ static void fill(struct conn *c)
 		flush(c);
 }
 
+static void send_sasl(struct conn *c, const char *token)
+{
+	size_t start = frame_start(c);
+	put_int(&c->out, ++c->xid);
+	put_int(&c->out, OP_SASL);
+	put_string(&c->out, token);
+	frame_end(c, start);
+	flush(c);
+}
+
 static void handle_greeting(struct conn *c, struct body *b)
 {
 	take_int(b);
 	int32_t timeout = take_int(b);
 	int64_t session = take_long(b);
 	int32_t n;
-	take_buffer(b, &n);
-	if (b->short_ || timeout <= 0 || !session || n != PASSWORD_BYTES)
+	const uint8_t *password = take_buffer(b, &n);
+	if (b->short_ || timeout <= 0 || !session || n != PASSWORD_BYTES ||
+			(c->resumes && session != c->session))
 		wrong(BAD_FORMAT, "connection %d: no session (timeout %d)", c->id, timeout);
-	c->state = opt.auth ? LOGGING_IN : READY;
-	if (opt.auth) {
+	else
+		memcpy(c->password, password, PASSWORD_BYTES);
+	c->session = session;
+	c->state = opt.auth || opt.sasl ? LOGGING_IN : READY;
+	if (opt.sasl) {
+		*c->proof = 0;
+		send_sasl(c, "");
+	} else if (opt.auth) {
 		size_t start = frame_start(c);
 		put_int(&c->out, XID_AUTH);
 		put_int(&c->out, OP_AUTH);
@@ -919,14 +964,32 @@ static void handle_greeting(struct conn *c, struct body *b)
 	}
 }
 
+static void handle_sasl(struct conn *c, struct body *b)
+{
+	char token[SASL_ROOM] = "";
+	int32_t n;
+	const uint8_t *at = take_buffer(b, &n);
+	if (!b->short_ && n > 0 && n < SASL_ROOM)
+		memcpy(token, at, (size_t)n);
+	if (!*c->proof)
+		send_sasl(c, sasl_response(token, c->proof));
+	else if (strstr(token, c->proof))
+		c->state = READY;
+	else
+		die("connection %d: the login failed (the server's proof is wrong)", c->id);
+}
+
 static void handle_login(struct conn *c, struct body *b)
 {
 	int32_t xid = take_int(b);
 	take_long(b);
 	int32_t err = take_int(b);
-	if (xid != XID_AUTH || err)
+	if (xid != (opt.sasl ? c->xid : XID_AUTH) || err)
 		die("connection %d: the login failed (xid %d, error %d)", c->id, xid, err);
-	c->state = READY;
+	if (opt.sasl)
+		handle_sasl(c, b);
+	else
+		c->state = READY;
 }
 
 static void handle_reply(struct conn *c, struct body *b)
@@ -966,7 +1029,7 @@ static void handle_reply(struct conn *c, struct body *b)
 		wrong(BAD_FORMAT, "connection %d: reply to op %d is too short", c->id, p->op);
 	else if (b->p != b->end && !err)
 		wrong(BAD_FORMAT, "connection %d: reply to op %d is too long", c->id, p->op);
-	if (!phase->event)   /* there, events are what is counted */
+	if (!phase->event && !phase->counts)
 		count_op(p->sent);
 }
 
@@ -1076,10 +1139,15 @@ static void open_all(struct conn *all, int n)
 			die("the server closed connection %d at its start", i);
 }
 
+static bool waits(const struct conn *c)
+{
+	return c->head != c->tail || (c->state > OFF && c->state < READY);
+}
+
 static bool outstanding(void)
 {
 	for (int i = 0; i < conn_count; i++)
-		if (conns[i].head != conns[i].tail)
+		if (waits(&conns[i]))
 			return true;
 	return false;
 }
@@ -1100,7 +1168,7 @@ static void drain(void)
 		pump();
 		if (now_ns() > limit)
 			for (int i = 0; i < conn_count; i++)
-				if (conns[i].head != conns[i].tail)
+				if (waits(&conns[i]))
 					conn_lost(&conns[i], "no reply");
 	}
 }
@@ -1279,7 +1347,7 @@ static bool make_batch(struct conn *c)
 		put_string(&c->out, key_path(cursor));
 		put_value(&c->out, cursor, next_stamp++);
 		put_acl(&c->out);
-		put_int(&c->out, 0);
+		put_int(&c->out, keys_are_members ? EPHEMERAL : 0);
 		p->count++;
 	}
 	put_multi_header(c, -1, true);
@@ -1633,16 +1701,23 @@ static void check_multi(struct conn *c, struct pend *p, int32_t err, struct body
  * has had the event and has read the new value, with a new watch. */
 static uint64_t written_at;
 
+static bool begin_change(void)   /* false: a watcher is not ready for it */
+{
+	for (int i = 1; i < conn_count; i++)
+		if (conns[i].state == READY && !(conns[i].armed && (conns[i].fired || !written_at)))
+			return false;
+	for (int i = 1; i < conn_count; i++)
+		conns[i].fired = false;
+	written_at = now_ns();
+	return true;
+}
+
 static bool make_watch(struct conn *c)
 {
 	if (c->id == 0) {
-		for (int i = 1; i < conn_count; i++)
-			if (conns[i].state == READY && !(conns[i].armed && (conns[i].fired || !written_at)))
-				return false;
-		for (int i = 1; i < conn_count; i++)
-			conns[i].fired = false;
+		if (!begin_change())
+			return false;
 		ask_set(c, 0);
-		written_at = now_ns();
 		return true;
 	}
 	if (c->armed)
@@ -1690,6 +1765,34 @@ static void idle_watch(void)
 	fill(&conns[0]);
 }
 
+/* sync. set-beside-syncs: connection 0 writes, and only its writes count. */
+static bool make_sync(struct conn *c)
+{
+	ask_path(c, OP_SYNC, opt.root);
+	return true;
+}
+
+static void check_sync(struct conn *c, struct pend *p, int32_t err, struct body *b)
+{
+	(void)c, (void)p;
+	if (err)
+		wrong(BAD_ERROR, "sync: %d", err);
+	else
+		check_path(b, opt.root);
+}
+
+static bool make_beside_syncs(struct conn *c)
+{
+	return c->id ? make_sync(c) : make_set(c);
+}
+
+static void check_beside_syncs(struct conn *c, struct pend *p, int32_t err, struct body *b)
+{
+	(c->id ? check_sync : check_set)(c, p, err, b);
+	if (!c->id)
+		count_op(p->sent);
+}
+
 static void count_nothing(struct conn *c, struct pend *p, int32_t err, struct body *b)
 {
 	(void)c, (void)p, (void)err, (void)b;
@@ -1711,6 +1814,42 @@ static void restart_connect(struct conn *c)
 {
 	c->began = now_ns();
 	conn_open(c);
+}
+
+/* connect-digest, connect-sasl: few sessions ask who they are, so that the check costs little. */
+enum { LOGINS_PER_CHECK = 50 };
+
+static bool make_login(struct conn *c)
+{
+	size_t start;
+	if (c->made++ % (LOGINS_PER_CHECK + 1))
+		return make_connect(c);
+	begin(c, OP_WHO_AM_I, &start);
+	end(c, start);
+	return true;
+}
+
+static void check_login(struct conn *c, struct pend *p, int32_t err, struct body *b)
+{
+	(void)p;
+	if (err || !memmem(b->p, (size_t)(b->end - b->p), LOGIN_USER, strlen(LOGIN_USER)))
+		wrong(BAD_DATA, "connection %d: whoAmI lacks the login (error %d)", c->id, err);
+	b->p = b->end;
+}
+
+/* reconnect: drop the connection, resume the session on the next server, and read a znode. The
+ * last of several servers is left out, because servers.py puts the leader there. */
+static void check_reconnect(struct conn *c, struct pend *p, int32_t err, struct body *b)
+{
+	check_rw(c, p, err, b);
+	if (c->resumes)
+		count_op(c->began);
+	if (stopping)
+		return;
+	conn_drop(c, OFF);
+	c->resumes = true;
+	c->server = c->server + 2 < server_count ? c->server + 1 : 0;
+	restart_connect(c);
 }
 
 static void on_eof(struct conn *c, const char *why)
@@ -1752,6 +1891,7 @@ static struct window run_connect(struct phase *p)
 }
 
 #include "open_loop.h"
+#include "recipes.h"
 #include "script.h"
 
 /* --------------------------------------------------------------------------------------- report */
@@ -1779,6 +1919,7 @@ static void report(const struct window *w, uint64_t ops)
 		printf(", \"load_s\": %.4f, \"load_ops\": %llu, \"load_cpu_s\": %.4f, \"deferred_cpu_s\": %.4f",
 			load.seconds, (unsigned long long)load.ops, load.cpu_s, load.trailing_cpu_s);
 		printf(", \"thread_cpu_s\": %.6f, \"thread_name\": \"%s\"", load.busiest.cpu_s, load.busiest.name);
+		printf(", \"compilers_cpu_s\": %.6f", load.busiest.compilers_cpu_s);
 		report_paced();
 		printf(", \"bad\": %llu, \"bad_kinds\": {", (unsigned long long)bad_total());
 		for (int i = 0, first = 1; i < BAD_KINDS; i++)
@@ -1818,8 +1959,9 @@ static void write_told(void)
 static const char USAGE[] =
 	"usage: zkbench [--servers HOST:PORT[,...]] [--workload NAME] [options]\n"
 	"workloads: get exists children set create create-delete mixed ephemeral multi watch\n"
-	"           connect populate cleanup script open\n"
-	"  --conns N      sessions, in turn over the servers (8); watch: one more, which writes\n"
+	"           connect connect-digest connect-sasl reconnect sync set-beside-syncs\n"
+	"           list relist get-ephemerals lock close populate cleanup script open\n"
+	"  --conns N      sessions, in turn over the servers (8); watch, relist: one more writes\n"
 	"  --depth N      requests that each keeps outstanding (1)\n"
 	"  --size BYTES   length of a node's data (100)\n"
 	"  --keys N       nodes that are read and written (10000)\n"
@@ -1926,7 +2068,18 @@ static bool choose(struct phase *p)
 			.idle = idle_watch, .depth = 1, .writes = true };
 	} else if (!strcmp(w, "connect"))
 		*p = (struct phase){ .make = make_connect, .check = count_nothing, .depth = 1 };
-	else
+	else if (!strcmp(w, "connect-digest") || !strcmp(w, "connect-sasl")) {
+		*p = (struct phase){ .make = make_login, .check = check_login, .depth = 1, .counts = true };
+		opt.sasl = !strcmp(w, "connect-sasl");
+		opt.auth = opt.sasl ? NULL : "digest:" LOGIN_USER ":" LOGIN_PASSWORD;
+	} else if (!strcmp(w, "reconnect"))
+		*p = (struct phase){ .make = make_exists, .check = check_reconnect, .depth = 1, .counts = true };
+	else if (!strcmp(w, "sync"))
+		p->make = make_sync, p->check = check_sync;
+	else if (!strcmp(w, "set-beside-syncs")) {
+		p->make = make_beside_syncs, p->check = check_beside_syncs, p->counts = true;
+		server_count = 1;   /* the syncs must go through the writer's server */
+	} else
 		return false;
 	return true;
 }
@@ -1994,9 +2147,14 @@ int main(int argc, char **argv)
 		report(&played, answered);
 		return bad_total() ? 1 : 0;
 	}
+	if (choose_recipe(&p)) {
+		struct window followed = run_recipe(&p);
+		report(&followed, lat.total);
+		return bad_total() ? 1 : 0;
+	}
 	if (!choose(&p))
 		die("no workload is called %s; --help lists them", opt.workload);
-	bool watching = !strcmp(opt.workload, "watch"), connecting = !strcmp(opt.workload, "connect");
+	bool watching = !strcmp(opt.workload, "watch"), connecting = p.make == make_connect || p.make == make_login;
 	bool pacing = !strcmp(opt.workload, "open");
 	int n = opt.conns + (watching ? 1 : 0);
 	if (!opt.no_setup) {
