@@ -82,9 +82,11 @@ zkd/server/frontend/process.py
 zkd/server/frontend/replica/cache.py
 zkd/server/frontend/reading/long_reads.py
 zkd/server/frontend/reading/misses.py
+zkd/server/frontend/replica/listings.py
 zkd/server/frontend/replica/packed.py
 zkd/server/frontend/reading/reads.py
 zkd/server/frontend/replica/replica.py
+zkd/server/frontend/replica/sorted_names.py
 zkd/server/frontend/replica/tree_view.py
 zkd/server/frontend/reporting/costs.py
 zkd/server/frontend/counters.py

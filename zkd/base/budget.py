@@ -31,7 +31,8 @@ class Bound:
 # -- the tree ----------------------------------------------------------------------------------
 
 CACHES: Final = Bound(4, 256 * MIB)
-"""The default of `cache.bytes`. Znodes are evicted, and read from the tree file again."""
+"""The default of `cache.bytes`. Znodes and listings are evicted, and read from the tree file
+again."""
 UNFLUSHED: Final = Bound(4, 1024 * MIB)
 """The changes that the tree file lacks, of which storage and each front-end have a copy. Storage
 takes no transactions until it has flushed. A peer postpones its replay until then."""

@@ -17,7 +17,8 @@ Each entry imports only those below it:
     writing/             write_queue -> to_peer -> (peer) -> from_peer; audit; on a member also
                          renewals (leases) and resumption (elections)
     flow/                limits: admission, rates, tenants, throttles, watches, intake (memory)
-    replica/             the copy of the tree: replica, tree_view, frozen_tree, cache, packed
+    replica/             the copy of the tree: replica, tree_view, frozen_tree, cache, packed,
+                         listings, sorted_names
     connections/         client, the connection that all parts refer to; its states and buffers
     grant.py             when clients may be answered; the board of applied zxids
     metrics.py           the metrics that all parts count; counters.py has the request metrics

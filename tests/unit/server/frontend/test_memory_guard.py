@@ -49,10 +49,12 @@ def test_the_cache_is_emptied_and_reads_stay_right(front: InOneProcess) -> None:
     use, cache, client = guarded(front), front.frontend.replica.cache, front.client()
     request = wire.watched("/zookeeper")
     answer = client.ask(wire.GET_DATA, request)
+    client.ask(wire.GET_CHILDREN, request)
+    listings = front.frontend.replica.view.listings
     use(89)
-    assert cache.bytes > 0
+    assert min(cache.bytes, listings.bytes) > 0
     use(90)
-    assert cache.bytes == 0
+    assert cache.bytes == listings.bytes == 0
     assert client.ask(wire.GET_DATA, request) == answer
 
 

@@ -246,15 +246,15 @@ def test_watched_leaves_in_the_tree_file_have_their_own_replies(front):
         assert decoded(client, Op.GET_DATA, wire.watched(path, 1))[0] == path
 
 
-def test_a_listing_is_kept_until_it_takes_steps(begin, monkeypatch):
+def test_a_listing_is_kept_and_a_long_one_takes_steps(begin, monkeypatch):
     front = begin(**{"slow.request.ms": "0"})
     client, frontend = with_tree(front), front.frontend
     monkeypatch.setattr(reads, "SLICE_NAMES", 2)
     frontend.reporters.slow_requests.last.clear()
     names = answer(client, *get("/a", Op.GET_CHILDREN))[1]
-    assert frontend.replica.view.children("/a") == names
-    frontend.replica.view.remember_children("/a", wire.texts(["cached"]))
-    assert decoded(client, *get("/a", Op.GET_CHILDREN2))[0] == ["cached"]
+    assert frontend.replica.view.listings.get("/a").reply(b"") == names
+    frontend.replica.view.listings.note("/a", "cached", True)
+    assert decoded(client, *get("/a", Op.GET_CHILDREN2))[0] == ["cached", "kept", "mine"]
     client.batch(get("", Op.GET_CHILDREN2))
     assert frontend.unread._reserved == 4 * NAME_BYTES
     client.batch((Op.GET_ALL_CHILDREN_NUMBER, wire.text("/a")))
@@ -288,8 +288,10 @@ def test_the_estimate_of_a_reply(begin, monkeypatch, extensions):
             (multi_read(get("/a"), get("/secret", Op.EXISTS), get("")), 3 * 68 + 11),
         ):
             assert size(*request, may_wait) == expected, request
-    front.frontend.replica.view.remember_children("/", bytes(9))
+    front.frontend.replica.view.listings.build("/", iter([["a"]]))
     assert [size(*get(path, Op.GET_CHILDREN)) for path in ("", "/a")] == [9, 2 * NAME_BYTES]
+    client.ask(Op.CREATE, wire.create("/" + "n" * 1000, b"", wire.OPEN, 0))
+    assert size(*get("/", Op.GET_CHILDREN)) > 1000
     misses = front.frontend.replica.view.misses
     for request in (get("/zookeeper/quota"), multi_read(get("/zookeeper/quota"))):
         size(*request, True)
@@ -428,7 +430,8 @@ def test_a_filtered_listing(begin, monkeypatch, slice_names):
     writer.request(Op.DELETE, wire.versioned("/a/mine", -1))
     client.batch(filtered("/a", keeper.EPHEMERAL, 1))
     assert client.state == (states.HELD if slice_names == 1 else states.OPEN)
-    assert front.frontend.unread._reserved == (2 * NAME_BYTES if slice_names == 1 else 0)
+    all_names = len(wire.texts(["kept", "mine"]))
+    assert front.frontend.unread._reserved == (all_names if slice_names == 1 else 0)
     front.peer.work()
     front.until(lambda: client.state == states.OPEN)
     (_, _, *listing), (_, _, _, event) = client.replies()

@@ -63,7 +63,8 @@ def test_settings_decide_which_replies_are_cached(begin, settings, cached) -> No
     keys.append(GET_DATA + wire.watched("/zookeeper/quota"))
     client.batch(*[(key[3], key[4:]) for key in keys])
     assert [replica.cache.get(key) is not None for key in keys] == [*cached, cached[0]]
-    assert (replica.view.children("/zookeeper") is not None) == cached[2]
+    is_off = settings.get("maxGetChildrenResponseCacheSize") == "0"
+    assert replica.view.listings.has("/zookeeper") != is_off
 
 
 def test_events_are_counted_and_go_only_to_readers(front, monkeypatch, logged) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import random
 import sys
-import tracemalloc
 from dataclasses import dataclass, field
 
 import pytest
@@ -213,18 +212,18 @@ def test_acls_count_in_the_cache_and_among_the_pinned() -> None:
     assert round(view.pinned_bytes / 90_000) == 1
 
 
-def test_short_listings_are_counted_with_the_memory_that_they_take() -> None:
-    cache = Cache(1 << 20)
-    view = view_of(Disk(), cache)
-    tracemalloc.start()
-    try:
-        for number in range(2000):
-            view.remember_children(f"/some/where/{number:06d}", f"{number:08d}".encode())
-            if not number % 100:
-                assert tracemalloc.get_traced_memory()[0] < 2 * view.cache_bytes + (1 << 14)
-    finally:
-        tracemalloc.stop()
-    assert view.cache_bytes <= cache.limit // 8
+def test_listings_share_the_budget_with_the_cache_and_with_changed_znodes() -> None:
+    budget = 200_000
+    nodes: dict[str, Row] = {f"/{n}/child": (bytes(2000), stat(1), None) for n in range(100)}
+    view = view_of(Disk(1, nodes), Cache(budget))
+    for path in nodes:
+        view.get(path)
+    for number in range(100):
+        view.children(f"/{number}", 10)
+        assert view.cache_bytes <= budget
+    assert budget // 5 < view.listings.bytes <= budget // 4
+    view.install(2, (fx.CREATED, "/large", stat(2), bytes(budget), None))
+    assert 0 < view.listings.bytes <= budget // 16
 
 
 def test_a_listing_in_slices_is_one_moments() -> None:

@@ -176,6 +176,7 @@ class MemoryGuard:
             self._empty_at = now + EMPTY_EVERY_S
             self._log.warning("memory.cache_emptied", bytes=replica.cache.bytes)
             replica.cache.clear()
+            replica.view.listings.clear()
             return_free_memory()
             memory = self._read() or memory
         # Half of the room, because the peer's cache and buffers grow at the same time.

@@ -141,6 +141,7 @@ class LongReads:
             self._counters.long_ended.append((read.op, monotonic() - read.began))
         read.is_over = True
         read.steps = iter(())  # ends an unfinished generator, which frees what it holds
+        self._replica.view.listings.leave(client)
         if read.reader is not None:
             self._replica.view.release(read.reader)
         self._ended(client, read.has_held)

@@ -33,6 +33,7 @@ from zkd.server.frontend.reading.streams import Streams
 from zkd.server.frontend.replica.cache import Node
 from zkd.server.frontend.replica.frozen_tree import FrozenTree
 from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.replica.sorted_names import NO_NAMES, Vector
 from zkd.server.frontend.replica.tree_view import NAME_BYTES, is_leaf
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.reporters import Reporters
@@ -59,8 +60,6 @@ PAGE_MAX: Final = 10_000
 """The maximum number of names that a client may ask for in one paginated getChildren."""
 TRIMMED: Final = "".join(map(chr, range(0x21)))
 """The characters that Java's String.trim removes."""
-NO_NAMES: Final = bytes(4)
-"""An encoded empty vector of names."""
 HOT_MAX: Final = 64 << 10
 """The size in bytes from which a reply is not cached."""
 NOT_READ_ONLY: Final = (FORWARDED_OPS | {Op.CHECK}) - {Op.CREATE_SESSION, Op.CLOSE_SESSION}
@@ -267,7 +266,8 @@ class Reads:
         if watch:
             self._set_watch(client, path, watches.CHILD)
         stat = self._replica.client_stat(node.stat) if with_stat else b""
-        if num_children(node.stat) == 0:
+        count = num_children(node.stat)
+        if count == 0:
             body = NO_NAMES + stat
             if not watch and not is_leaf(node.stat):
                 self._prepare(frame, path, stop, node, body)
@@ -275,24 +275,14 @@ class Reads:
             return
         path = path or "/"
         view = self._replica.view
-        names = view.children(path)
-        if names is None:
-            if num_children(node.stat) > SLICE_NAMES:
-                self._list_long(client, xid, path, stat, view.listing(path, SLICE_NAMES))
-                return
-            names = strings(self._names(path, node))
-            if self._replica.keeps_lists:
-                view.remember_children(path, names)
-        body = names + stat
+        if count > SLICE_NAMES and not view.listings.is_ready(path):
+            steps = view.children_in_steps(path, SLICE_NAMES, client)
+            self._list_long(client, xid, path, stat, steps)
+            return
+        body = view.children(path, SLICE_NAMES).reply(stat)
         if not watch:
             self._prepare(frame, path, stop, node, body)
         client.reply(xid, 0, body)
-
-    def _names(self, path: str, node: Node) -> list[str]:
-        """Return the names of a znode's children. Most znodes have none, and need no lookup."""
-        if num_children(node.stat) == 0:
-            return []
-        return [name for part in self._replica.view.listing(path, SLICE_NAMES) for name in part]
 
     def _filtered_list(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         """Answer ClickHouse's listing of either the persistent or the ephemeral children."""
@@ -312,7 +302,7 @@ class Reads:
         if watch:
             self._set_watch(client, path, watches.CHILD)
         if is_long:
-            self._list_long(client, xid, path, stat, self._reported(client, path, steps))
+            self._list_long(client, xid, path, stat, _encoded(self._reported(client, path, steps)))
         else:
             client.reply(xid, 0, strings(names) + stat)
 
@@ -328,21 +318,15 @@ class Reads:
             raise
 
     def _list_long(
-        self, client: ClientConnection, xid: int, path: str, stat: bytes, steps: Iterator[list[str]]
+        self, client: ClientConnection, xid: int, path: str, stat: bytes, steps: Iterator[Vector]
     ) -> None:
         """Begin to list many children in slices. Only this connection waits for the listing."""
-        parts: list[bytes] = []
-        total = 0
-
-        def take(names: list[str]) -> None:
-            nonlocal total
-            total += len(names)
-            parts.append(strings(names)[4:])
+        names: Vector = []
 
         def end() -> bytes:
-            return b"".join((int_(total), *parts, stat))
+            return b"".join([*names, stat])
 
-        read = LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end)
+        read = LongRead(client, xid, Op.GET_CHILDREN, path, steps, names.extend, end)
         read.reply_bytes = self._result_bytes(Op.GET_CHILDREN, path, False)
         self._long_reads.start(read)
 
@@ -378,7 +362,7 @@ class Reads:
         return len(node.acl or b"")
 
     def takes_long(self, op: int, frame: bytes) -> bool:
-        """Return whether a request will be answered in steps, such as a large listing. If so, the
+        """Return whether a request may be answered in steps, such as a large listing. If so, the
         connection's later writes should not be sent to the peer before the read is done."""
         if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.FILTERED_LIST):
             return op == Op.GET_ALL_CHILDREN_NUMBER
@@ -427,10 +411,9 @@ class Reads:
     def _get_ephemerals(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         size = int_at(frame, 4)
         prefix = "" if size == -1 else _path(frame)[0]
-        paths = self._replica.view.ephemerals(client.session)
-        if prefix.strip(TRIMMED) not in ("", "/"):
-            paths = {p for p in paths if p.startswith(prefix)}
-        client.reply(xid, 0, strings(sorted(paths)))
+        paths = self._replica.view.owned(client.session)
+        is_whole = prefix.strip(TRIMMED) in ("", "/")
+        client.reply(xid, 0, paths.reply(b"") if is_whole else paths.starting_with(prefix))
 
     def _ping(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         client.reply(-2, 0)
@@ -646,12 +629,16 @@ class Reads:
         if op not in LISTINGS:
             yield header + (data_reply(node.data, stat) if op == Op.GET_DATA else stat)
             return
-        total, slices = 0, []
-        for names in self.clickhouse.children(client, tree, path, kind, SLICE_NAMES):
-            total += len(names)
-            slices.append(strings(names)[4:])
+        view = self._replica.view
+        if kind == ALL and num_children(node.stat) > 0 and view.stat(path) == node.stat:
+            steps = view.children_in_steps(path, SLICE_NAMES, client)  # no child has come or gone
+        else:
+            steps = _encoded(self.clickhouse.children(client, tree, path, kind, SLICE_NAMES))
+        names: Vector = []
+        for pieces in steps:
+            names += pieces
             yield b""
-        yield from [header + int_(total), *slices, stat]
+        yield from [header, *names, stat]
 
     def _check_count(self, client: ClientConnection, count: int) -> None:
         ops_max: int = self._config.multi_read_max_ops
@@ -682,8 +669,10 @@ class Reads:
         stat = b"" if op == Op.GET_CHILDREN else self._replica.client_stat(node.stat)
         if not is_listing:
             return data_reply(node.data, stat) if op == Op.GET_DATA else stat
+        if num_children(node.stat) == 0:  # most znodes, which need no lookup
+            return NO_NAMES + stat
         if kind == ALL or self.clickhouse is None:
-            return strings(self._names(path or "/", node)) + stat
+            return self._replica.view.children(path or "/", SLICE_NAMES).reply(stat)
         steps = self.clickhouse.filtered(client, path or "/", kind, SLICE_NAMES, in_steps=False)
         return strings([name for part in steps for name in part]) + stat
 
@@ -727,6 +716,17 @@ def lookups(frame: bytes, most: int) -> list[tuple[int, str]]:
     except Malformed:  # `Reads.run` will answer with the error
         pass
     return found
+
+
+def _encoded(slices: Iterator[list[str]]) -> Iterator[Vector]:
+    """Encode names that cannot be cached. Yield [] after each slice, and at last all pieces."""
+    total = 0
+    pieces: list[bytes] = []
+    for names in slices:
+        total += len(names)
+        pieces.append(strings(names)[4:])
+        yield []
+    yield [int_(total), *pieces]
 
 
 def _path(frame: bytes, start: int = 4) -> tuple[str, int]:

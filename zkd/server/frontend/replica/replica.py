@@ -73,8 +73,7 @@ class Replica:
         audited = config.audit_enable and config.audit_reads
         if config.max_response_cache_size <= 0 or audited:
             self._uncached_ops |= {GET_DATA, EXISTS}
-        self.keeps_lists = config.max_get_children_response_cache_size > 0 and not audited
-        if not self.keeps_lists:
+        if config.max_get_children_response_cache_size <= 0 or audited:
             self._uncached_ops |= {CHILDREN, CHILDREN2}
         self.events = 0
         self.event_bytes = 0
@@ -210,6 +209,7 @@ class Replica:
                 self.cache,
                 self.settings,
                 prepares=GET_DATA not in self._uncached_ops,
+                keeps_listings=self.config.max_get_children_response_cache_size > 0,
             )
             applied = max(zxid, reader.zxid)
             if self.configuration is not None:

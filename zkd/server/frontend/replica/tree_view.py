@@ -3,8 +3,8 @@
 A znode whose last change is not yet in the tree file is *pinned*: it must stay in memory. Once the
 file has the change, the znode is *settled*: it stays among the changed znodes for a while, because
 it is likely to change again. Other znodes, and missing paths, are cached (cache.py) while there is
-room. Changed znodes and the cache share one memory budget. A znode that no client has read never
-enters the cache, so its changes do not search the cache either.
+room. Changed znodes, the cache and the listings (listings.py) share one memory budget. A znode that
+no client has read never enters the cache, so its changes do not search the cache either.
 
 If only the stat of an uncached znode changes, its data and ACL are UNKNOWN, and are read from the
 tree file when they are needed.
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -31,7 +32,9 @@ from zkd.server.frontend.replica.cache import (
     path_record,
     payload,
 )
+from zkd.server.frontend.replica.listings import Listings
 from zkd.server.frontend.replica.packed import REPLY_MAX
+from zkd.server.frontend.replica.sorted_names import SortedNames, Vector
 from zkd.storage.errors import RowDamaged
 from zkd.storage.treefile.writer import configuration_stat
 from zkd.tree import effects as fx
@@ -44,8 +47,6 @@ if TYPE_CHECKING:
 
 UNKNOWN: Final = b"not known"
 """The placeholder for a changed znode's data or ACL that has not been read from the tree file."""
-LIST_COST: Final = 200
-"""The bytes of memory that a cached list of children takes beside its path and the names."""
 PINNED_COST: Final = 600
 """The approximate bytes of memory that a changed znode takes beside its path, data and ACL."""
 BUCKET_TXNS: Final = 512
@@ -62,6 +63,8 @@ COUNT_AT_ONCE: Final = 10_000
 """The maximum number of descendants counted in the tree file in one step of a long read."""
 EVICTED_A_CHANGE: Final = 8
 """The maximum number of cache entries that are evicted to make room for one change of a znode."""
+EVICTED_A_READ: Final = 1 << 30
+"""A read evicts as many cache entries as its listing needs."""
 PREPARED_DATA: Final = 1 << 4
 """The bit in `Node.prepared` that says that the znode's getData reply may be cached."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
@@ -75,6 +78,8 @@ READ_SLOTS: Final = 1 << 19
 """The size of the table of paths that were read. As it fills, more changes search the cache."""
 CACHE_SHARE: Final = 8
 """The cache keeps at least 1/CACHE_SHARE of the memory that it shares with changed znodes."""
+LISTINGS_SHARE: Final = 4
+"""Listings may use 1/LISTINGS_SHARE of the memory, and half of what changed znodes leave of it."""
 SETTLED_SHARE: Final = 16
 """Changed znodes that are already in the tree file may use 1/SETTLED_SHARE of the cache memory."""
 
@@ -121,6 +126,7 @@ class TreeView:
         settings: TreeSettings,
         *,
         prepares: bool = True,
+        keeps_listings: bool = True,
     ) -> None:
         """Start at the zxid of `reader`. `cache.limit` becomes the budget for cached and changed
         znodes together. With `prepares`, znodes may be cached as getData replies."""
@@ -131,7 +137,9 @@ class TreeView:
         """The reader of each multi-step read in progress."""
         self._cache = cache
         self._budget = cache.limit
+        self._cache_min = cache.limit // CACHE_SHARE
         self._cache_max = cache.limit
+        self._listings_max = cache.limit // LISTINGS_SHARE if keeps_listings else 0
         self._settled_max = cache.limit // SETTLED_SHARE
         self._settings = settings
         self._prepares = prepares
@@ -153,9 +161,8 @@ class TreeView:
         """The ephemerals created or deleted after the tree file's zxid, by session and path: the
         zxid of the change, negated for a deletion."""
         self._owned_pins: deque[tuple[int, int, str]] = deque()
-        self._lists: dict[str, bytes] = {}
-        """For some parents, the encoded vector of their children's names."""
-        self._lists_bytes = 0
+        self.listings = Listings()
+        self.listings.limit = self._listings_max
         self._listed: dict[str, dict[str, int]] = {}
         """`_changed_names` of the parents that were listed since the tree file last changed."""
         self.needs_flush = False
@@ -168,7 +175,7 @@ class TreeView:
     @property
     def cache_bytes(self) -> int:
         """The estimated bytes of cached data, without the changes that the tree file lacks."""
-        return self._cache.bytes + self._lists_bytes + self._changed_bytes - self.pinned_bytes
+        return self._cache.bytes + self.listings.bytes + self._changed_bytes - self.pinned_bytes
 
     # -- reading -------------------------------------------------------------------------------
 
@@ -231,7 +238,7 @@ class TreeView:
         if node.data is UNKNOWN or node.acl is UNKNOWN:
             return False
         if with_names and len(node.stat) > 0 and num_children(node.stat) > 0:
-            return path in self._lists
+            return self.listings.has(path)
         return True
 
     def _keep_reply(self, path: str, request: bytes, data: bytes | None, stat: bytes) -> bytes:
@@ -274,10 +281,6 @@ class TreeView:
         self._count(path, node, bucket)
         self._settle(SETTLED_A_READ)
 
-    def children(self, path: str) -> bytes | None:
-        """Return the cached, encoded names of a node's children, or None: then use `listing`."""
-        return self._lists.get(path)
-
     def stat(self, path: str) -> bytes:
         """Return a znode's raw stat, which is empty if it is missing. The cache is not used."""
         node = self._changed.get(path)
@@ -290,29 +293,41 @@ class TreeView:
 
     def listing_bytes(self, path: str, count: int) -> int:
         """Return the size of a cached listing, or estimate it from a few of its `count` names."""
-        cached = self._lists.get(path)
-        if cached is not None:
-            return len(cached)
+        listing = self.listings.peek(path)
+        if listing is not None:
+            return 4 + listing.names.size + listing.change_bytes
         names = list(islice(self._changed_names(path), SAMPLED_NAMES))
         if len(names) < min(count, SAMPLED_NAMES):
             names += self.reader.children(path, "", SAMPLED_NAMES)[0]
         return count * max([NAME_BYTES] + [4 + len(name.encode()) for name in names])
 
-    def remember_children(self, path: str, body: bytes) -> None:
-        """Cache a node's encoded listing until a child is created or deleted."""
-        if len(body) < self._budget // 64:
-            self._forget_children(path)
-            size = _list_cost(path, body)
-            if self._lists_bytes + size > self._budget // 8:
-                self._lists.clear()
-                self._lists_bytes = 0
-            self._lists_bytes += size
-            self._lists[path] = body
+    def children(self, path: str, slice_names: int) -> SortedNames:
+        """Return the names of a znode's children, however long that takes."""
+        listings = self.listings
+        before = listings.bytes
+        names = listings.get(path)
+        if names is None:
+            names = listings.build(path, self.listing(path, slice_names))
+        if listings.bytes > before:
+            self._make_room(EVICTED_A_READ)
+        return names
 
-    def _forget_children(self, path: str) -> None:
-        body = self._lists.pop(path, None)
-        if body is not None:
-            self._lists_bytes -= _list_cost(path, body)
+    def children_in_steps(self, path: str, slice_names: int, client: object) -> Iterator[Vector]:
+        """Yield [] after each step, and at last the `children` as they were at the first step.
+        The `client` of an unfinished iteration must be passed to `Listings.leave`."""
+        if not self.listings.has(path):
+            release = partial(self.release, self.hold())
+            self.listings.begin(path, self.listing(path, slice_names), slice_names, release)
+        yield from self.listings.wait(path, client, slice_names)
+        self._make_room(EVICTED_A_READ)
+
+    def owned(self, owner: int) -> SortedNames:
+        """Return the paths of a session's ephemerals, and keep them as a listing."""
+        paths = self.listings.get(owner)
+        if paths is None:
+            paths = self.listings.build(owner, iter([list(self.ephemerals(owner))]))
+        self._make_room(EVICTED_A_READ)
+        return paths
 
     def _changed_names(self, path: str) -> dict[str, int]:
         """Return the children of `path` that were created or deleted after the tree file's zxid,
@@ -328,7 +343,7 @@ class TreeView:
         return changed
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
-        """Yield a znode's child names in slices, as they were when the iteration began. The caller
+        """Read a znode's child names in slices, as they were when the iteration began. The caller
         must `hold` the tree file's reader while it iterates."""
         current = self._changed_names(path)
         changed = current.copy()
@@ -429,6 +444,8 @@ class TreeView:
         """Apply one effect of the transaction `zxid` to the view."""
         kind: int = effect[fx.KIND]
         if kind >= fx.SESSION:
+            if kind == fx.CLOSED:
+                self.listings.drop(effect[fx.SESSION_ID])
             return
         path: str = effect[fx.PATH]
         node = self._changed.get(path)
@@ -455,6 +472,7 @@ class TreeView:
         else:
             node.stat, node.data, node.acl = b"", None, None
             self._child_changed(path, -zxid)
+            self.listings.drop(path)
             if effect[fx.OWNER]:
                 self._owner_changed(zxid, effect[fx.OWNER], path, -zxid)
         bucket = self._bucket
@@ -513,15 +531,18 @@ class TreeView:
 
     def limit_cache(self, most_bytes: int) -> None:
         """Limit the cache to `most_bytes`, but to no less than an eighth of the memory budget."""
-        self._cache_max = most_bytes
+        self._cache_max = max(most_bytes, self._cache_min)
         self._make_room(0)
 
     def _make_room(self, most: int) -> None:
-        """Lower the cache's limit by the memory of changed znodes; evict up to `most` entries."""
-        cache = self._cache
-        free = min(self._budget - self.pinned_bytes, self._cache_max)
+        """Divide the memory that changed znodes leave; evict up to `most` entries of the cache."""
+        cache, listings = self._cache, self.listings
+        free = max(self._budget - self.pinned_bytes, self._cache_min)
+        listings.limit = min(min(free, self._cache_max) // 2, self._listings_max)
+        if listings.bytes > listings.limit:
+            listings.shrink()
         settled = min(self._changed_bytes - self.pinned_bytes, self._settled_max)
-        cache.limit = max(free, self._budget // CACHE_SHARE) - settled
+        cache.limit = min(free - listings.bytes, self._cache_max) - settled
         if cache.bytes > cache.limit:
             cache.shrink(most)
 
@@ -541,12 +562,12 @@ class TreeView:
         names[name] = mark
         if parent in self._listed:
             self._listed[parent][name] = mark
-        if parent in self._lists:
-            self._forget_children(parent)
+        self.listings.note(parent, name, mark > 0)
 
     def _owner_changed(self, zxid: int, session: int, path: str, mark: int) -> None:
         self._owned.setdefault(session, {})[path] = mark
         self._owned_pins.append((zxid, session, path))
+        self.listings.note(session, path, mark > 0)
 
     def advance(self) -> bool:
         """Switch to the tree file's newest version, unless it is beyond the applied zxid or of
@@ -638,21 +659,17 @@ class TreeView:
         self._turns.clear()
         self._cache.clear()
         self._cache.limit = self._budget
-        self.pinned_bytes = self._changed_bytes = self._lists_bytes = 0
+        self.pinned_bytes = self._changed_bytes = 0
         self._bucket, self._bucket_end = Bucket(), 0
         self._buckets.clear()
         self._owned_pins.clear()
         self._owned.clear()
-        self._lists.clear()
+        self.listings.clear()
 
 
 def _read_slot(path: str) -> i64:
     hashed: i64 = hash(path)
     return hashed & READ_SLOTS - 1
-
-
-def _list_cost(path: str, names: bytes) -> int:
-    return LIST_COST + len(path) + len(names)
 
 
 def _drop_marks(

@@ -415,8 +415,8 @@ class RequestMetrics:
         size = len(path) + STAT_BYTES
         if op == Op.GET_DATA:
             size += len(node.data or b"")
-        elif op in LISTINGS and (names := view.children(path)):
-            size += len(names) - 4 - 4 * int.from_bytes(names[:4], "big")
+        elif op in LISTINGS and (listing := view.listings.peek(path)) is not None:
+            size += listing.names.size - 4 * listing.names.count
         return size
 
     def _attribute(self, now: float) -> None:
