@@ -37,6 +37,8 @@ NAME_BYTES = 17
 PAGE = 10_000
 COUNT = wire.GET_ALL_CHILDREN_NUMBER
 ATTEMPTS = 20
+NO_LISTINGS = {"maxGetChildrenResponseCacheSize": "0"}
+"""Makes every attempt build the listing."""
 DIRECTORY = "/directory"
 T = TypeVar("T")
 
@@ -58,8 +60,8 @@ class Run:
 
 
 @pytest.fixture
-def run() -> Iterator[Run]:
-    settings = {"cache.bytes": str(CACHE), "tickTime": "5000"}
+def run(request: pytest.FixtureRequest) -> Iterator[Run]:
+    settings = {"cache.bytes": str(CACHE), "tickTime": "5000", **getattr(request, "param", {})}
     with testing.server(settings) as server:
         memory = Memory(server.pids())
         with memory.watched(), wire.Client(server.port, 60) as client:
@@ -148,6 +150,7 @@ def test_fifty_thousand_children(run: Run) -> None:
     [(wire.GET_CHILDREN, b"\0"), (COUNT, b"")],
     ids=["listing", "count"],
 )
+@pytest.mark.parametrize("run", [NO_LISTINGS], indirect=True, ids=["uncached"])
 def test_others_are_answered_during_a_long_read(run: Run, op: int, rest: bytes) -> None:
     create_all(run.client, DIRECTORY, names(50_000))
     assert is_overtaken(run, op, wire.text(DIRECTORY) + rest)
