@@ -15,16 +15,14 @@ transactions costs CPU and disk) and `retain.bytes` (64 MB of events for readers
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import json
 import logging
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from itertools import groupby
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import apsw
 
@@ -41,15 +39,12 @@ from zkd.plugins.api import (
     settings,
 )
 from zkd.plugins.support import OperatorError, current_tree, is_valid_path, omitted_values
-from zkd_change_stream.store import MAX_ZXID, OMITTED, Event, Reading, Store
+from zkd_change_stream.slices import ShownChange, Slice, Slices, View
+from zkd_change_stream.store import MAX_ZXID, Reading, Store
 
 log = logging.getLogger("zkd.change_stream")
 
 RETAIN_BYTES: Final = 64 << 20
-BATCH: Final = 500
-"""The number of changes that are read at a time."""
-READING_AT_ONCE: Final = 2
-"""The readers that read and format events at a time, which takes several copies of the data."""
 HEARTBEAT_S: Final = 5.0
 TREE_WITHIN_S: Final = 60.0
 LOOK_AGAIN_S: Final = 0.02
@@ -82,7 +77,7 @@ class ChangeStream(CommitObserver):
         self._store: Store | None = None
         self._lock = threading.Lock()
         self.more = threading.Condition()
-        self.turns = threading.Semaphore(READING_AT_ONCE)
+        self._slices = Slices()
         self.closing = False
         self.begun = 0
         """The number of times that the stream has restarted, each time with a gap for all
@@ -186,6 +181,16 @@ class ChangeStream(CommitObserver):
             return store.zxid
         return -1 if store.oldest < last <= store.doubtful else last
 
+    def following(self, after: int, view: View, reading: Reading) -> Slice:
+        """Return a slice with the next events after a zxid."""
+        return self._slices.following(after, view, self._opened(), reading)
+
+    def leave(self, reader: Reader) -> None:
+        """Forget a reader, and with the last one the events that they have shared."""
+        self.readers.discard(reader)
+        if not self.readers:
+            self._slices.clear()
+
     def wait(self, zxid: int) -> None:
         """Wait until there are events after `zxid`, or until a keepalive is due."""
         store = self._opened()
@@ -214,34 +219,25 @@ class Changes(Page):
             raise ValueError(f"{last!r} is not a zxid such as 0x10000002a")
         after = self._stream.place(seen)
         with_data = _boolean("data", request.query.get("data", "true"))
-        reader = Reader(self._stream, top, after, request, with_data=with_data)
+        reader = Reader(self._stream, View(top, with_data, request.sees_clients), after, request)
         return PageAnswer(reader.run(), content_type="text/event-stream")
 
 
 class Reader:
     """One reader's position in the stream."""
 
-    def __init__(
-        self,
-        stream: ChangeStream,
-        top: str,
-        after: int,
-        request: PageRequest,
-        *,
-        with_data: bool,
-    ) -> None:
+    def __init__(self, stream: ChangeStream, view: View, after: int, request: PageRequest) -> None:
         self._stream = stream
-        self._top = top
+        self._view = view
         self._after = after
         self._request = request
         self._connected = stream.place(None)
         """The events up to this zxid are past values."""
-        self._with_data = with_data
 
     def run(self) -> Iterator[bytes]:
         """Yield the bytes of the stream until the server stops."""
         stream = self._stream
-        reading = Reading(stream.path, self._top)
+        reading = Reading(stream.path, self._view.top)
         stream.readers.add(self)
         sent_at, begun = time.monotonic(), stream.begun
         try:
@@ -267,16 +263,25 @@ class Reader:
                 stream.wait(upto)
                 yield b""
         finally:
-            stream.readers.discard(self)
+            stream.leave(self)
             reading.close()
 
     def _read(self, reading: Reading) -> tuple[int, int, bytes]:
         """Return the two zxids of `Reading.read`, and the events as text (empty after a gap)."""
-        with self._stream.turns:
-            oldest, upto, events = reading.read(self._after, BATCH)
-            if oldest <= self._after and any(map(self._is_withheld, events)):
-                return self._connected, max(upto, self._connected), b""
-            return oldest, upto, self._events(events if oldest <= self._after else []).encode()
+        found = self._stream.following(self._after, self._view, reading)
+        may_read = self._request.may_read
+        granted = {acls for acls in found.acls if all(map(may_read, acls))}
+        events = []
+        for one in found.transactions:
+            if one.zxid <= self._after:
+                continue
+            seen = [own for own in one.changes if own.acls in granted or self._sees(own)]
+            if one.zxid <= self._connected and not all(map(self._sees_past, seen)):
+                return self._connected, max(found.upto, self._connected), b""
+            if seen:
+                events.append(one.event([change.text for change in seen]))
+        self._stream.count(len(events))
+        return found.oldest, found.upto, b"".join(events)
 
     def _gap(self, oldest: int) -> bytes:
         """Return the `gap` event, which tells the reader that events are missing."""
@@ -284,48 +289,12 @@ class Reader:
         self._after = oldest
         return f"event: gap\nid: {oldest:#x}\ndata: {text}\n\n".encode()
 
-    def _events(self, events: list[Event]) -> str:
-        """Format one server-sent event for each transaction with changes visible to the reader."""
-        found = []
-        for zxid, group in groupby(events, lambda event: event.zxid):
-            seen = [event for event in group if self._sees(event)]
-            if seen:
-                session = f"{seen[0].session & (1 << 64) - 1:#x}"
-                change = {
-                    "zxid": f"{zxid:#x}",
-                    "time": seen[0].time_ms,
-                    "session": session if self._request.sees_clients else None,
-                    "changes": [self._shown(event) for event in seen],
-                }
-                found.append(f"event: change\nid: {zxid:#x}\ndata: {json.dumps(change)}\n\n")
-        if found:
-            self._stream.count(len(found))
-        return "".join(found)
+    def _sees(self, change: ShownChange) -> bool:
+        """Whether both ACLs grant READ for this path, which some schemes need."""
+        return all(self._request.may_read(acl, change.path) for acl in change.acls)
 
-    def _sees(self, event: Event) -> bool:
-        may_read = self._request.may_read
-        return may_read(event.then, event.path) and may_read(event.last, event.path)
-
-    def _is_withheld(self, event: Event) -> bool:
-        """Whether the reader would have received an event, but may not read it any more."""
-        is_missed = event.zxid <= self._connected and self._sees(event)
-        return is_missed and not self._request.may_read_past(event.then, event.path)
-
-    def _shown(self, event: Event) -> dict[str, Any]:
-        kind = event.kind.removesuffix(OMITTED)
-        shown: dict[str, Any] = {"kind": kind, "path": event.path}
-        if event.version is not None:
-            shown["version"] = event.version
-        if event.owner and kind == "create":
-            shown["ephemeral"] = True
-        if kind != event.kind:
-            shown["omitted"] = True
-        elif self._with_data and kind in ("create", "set_data"):
-            try:
-                shown["data"] = None if event.data is None else event.data.decode()
-            except UnicodeDecodeError:
-                shown["base64"] = base64.b64encode(event.data or b"").decode()
-        return shown
+    def _sees_past(self, change: ShownChange) -> bool:
+        return self._request.may_read_past(change.acls[0], change.path)
 
 
 def _boolean(name: str, text: str) -> bool:

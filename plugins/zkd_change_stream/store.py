@@ -115,6 +115,9 @@ class Store:
         """A reader's zxid between `oldest` and this value may belong to an abandoned history that a
         snapshot replaced.
         """
+        self.acls_changed = 0, 0
+        """The number of calls of `begin`, and the last zxid since then that has set an ACL. It
+        moves before that zxid can be read, so `Event.last` holds if it was read at or after it."""
         self._size = self._count("SELECT total(length(path) + ifnull(length(data), 0)), count(*) "
                                  "FROM event")  # fmt: skip
 
@@ -159,6 +162,7 @@ class Store:
             self._acls.clear()
             self._db.executemany("INSERT INTO node VALUES(?, ?, ?)", self._rows(nodes))
             self._tell(zxid, zxid)
+        self.acls_changed = self.acls_changed[0] + 1, 0
         self.zxid = self.oldest = zxid
         self._size = 0
 
@@ -211,6 +215,8 @@ class Store:
         for n, (change, acl) in enumerate(self._changes(commit)):
             kind: str = change.kind
             data = change.data
+            if kind == "set_acl":
+                self.acls_changed = self.acls_changed[0], commit.zxid
             if self._omits and self._omits(change.path or "", data):
                 kind, data = kind + OMITTED, None
             values = (commit.zxid, n, commit.time_ms, commit.session, kind, change.path)
@@ -292,6 +298,8 @@ class Reading:
     def __init__(self, path: Path, top: str) -> None:
         below = top.rstrip("/")
         self._below = (top, f"{below}/", f"{below}0")  # "0" comes after "/"
+        self.zxid = -1
+        """The store's last zxid at the last read."""
         self._db = connect(path)
         self._db.pragma("query_only", True)
         self._db.pragma("cache_size", -READER_KB)
@@ -304,7 +312,7 @@ class Reading:
         """
         with self._db:
             found: Any = dict(self._db.execute("SELECT key, value FROM meta"))
-            upto: int = found.get("zxid", -1)
+            upto = self.zxid = found.get("zxid", -1)
             events: list[Event] = []
             size = 0
             with closing(self._db.execute(BELOW, (after, *self._below))) as rows:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from tests.harness.errors import raises
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import Change, Commit, PageRequest, SnapshotNode
 from zkd.tree import acl as acls
-from zkd_change_stream import ChangeStream
+from zkd_change_stream import ChangeStream, slices
 from zkd_change_stream.store import Reading, Store
 
 SECRET = acls.encode([(31, "digest", "ann:x")])
@@ -170,14 +170,14 @@ def told(
     stream: ChangeStream,
     count: int,
     *,
-    readable: Sequence[bytes | None] = (None,),
+    may_read: Callable[[bytes | None, str], bool] = lambda acl, path: acl is None,
     has_role: bool = True,
     **query: str,
 ) -> list[tuple[str, str, Any]]:
     """The first `count` events of a reader: name, id, data."""
     (page,) = stream.pages()
     request = PageRequest(
-        query, {}, (), lambda acl, path="": acl in readable, lambda acl, path="": has_role, has_role
+        query, {}, (), lambda acl, path="": may_read(acl, path), lambda *_: has_role, has_role
     )
     body = page.answer(request).body
     found: list[tuple[str, str, Any]] = []
@@ -215,7 +215,87 @@ def test_only_what_he_may_read_then_and_now(stream: ChangeStream) -> None:
     )
     found = told(stream, 2, after="0")
     assert [[one["path"] for one in data["changes"]] for _, _, data in found] == [["/open"]] * 2
-    assert len(told(stream, 5, after="0", readable=(None, SECRET))) == 5
+    assert len(told(stream, 5, after="0", may_read=lambda *_: True)) == 5
+
+
+@pytest.fixture
+def reads(stream: ChangeStream, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
+    """The zxids after which the store was read. A reader stays connected meanwhile."""
+    found: list[int] = []
+    original = Reading.read
+
+    def counted(reading: Reading, after: int, limit: int) -> object:
+        found.append(after)
+        return original(reading, after, limit)
+
+    monkeypatch.setattr(Reading, "read", counted)
+    body = stream.pages()[0].answer(PageRequest({}, {}, (), lambda *_: True)).body
+    next(body)
+    yield found
+    body.close()  # type: ignore[attr-defined]
+
+
+def paths_of(events: list[tuple[str, str, Any]]) -> list[list[str]]:
+    return [[change["path"] for change in data["changes"]] for _, _, data in events]
+
+
+def test_readers_share_one_read_and_see_what_each_may(
+    stream: ChangeStream, reads: list[int]
+) -> None:
+    closed = [Change("create", path, b"", acl=SECRET) for path in ("/a", "/b")]
+    stream.on_commit(
+        [commit(1, *closed, Change("create", "/c")), commit(2, Change("delete", "/a"))]
+    )
+    everything = told(stream, 2, after="0", may_read=lambda *_: True)
+    assert paths_of(everything) == [["/a", "/b", "/c"], ["/a"]]
+    assert paths_of(told(stream, 1, after="0")) == [["/c"]]
+    assert paths_of(told(stream, 1, after="0", may_read=lambda _, path: path == "/b")) == [["/b"]]
+    assert told(stream, 1, after="1", may_read=lambda *_: True) == everything[1:]
+    assert reads == [0]
+
+
+def test_readers_with_other_parameters_or_rights_share_no_text(
+    stream: ChangeStream, reads: list[int]
+) -> None:
+    request = PageRequest({}, {}, (), lambda *_: True, sees_clients=False)
+    stranger = stream.pages()[0].answer(request).body
+    stream.on_commit([commit(1, Change("create", "/a", b"1"), Change("create", "/b", b"2"))])
+    assert told(stream, 1, after="0")[0][2]["session"] == "0x77"
+    assert b'"session": null' in next(piece for piece in stranger if b"changes" in piece)
+    stranger.close()  # type: ignore[attr-defined]
+    assert paths_of(told(stream, 1, after="0", path="/b")) == [["/b"]]
+    assert "data" not in told(stream, 1, after="0", data="false")[0][2]["changes"][0]
+    assert reads == [0] * 4
+
+
+def test_a_new_acl_hides_what_another_reader_has_received(
+    stream: ChangeStream, reads: list[int]
+) -> None:
+    stream.on_commit([commit(1, Change("create", "/a")), commit(2, Change("create", "/b"))])
+    assert paths_of(told(stream, 2, after="0")) == [["/a"], ["/b"]]
+    stream.on_commit([commit(3, Change("set_acl", "/a", acl=SECRET))])
+    for _ in range(2):
+        assert paths_of(told(stream, 1, after="0")) == [["/b"]]
+    assert reads == [0, 0]
+
+
+@pytest.mark.usefixtures("reads")
+def test_the_events_of_an_abandoned_history_are_not_shared(stream: ChangeStream) -> None:
+    stream.on_commit([commit(n, Change("create", f"/old{n}")) for n in range(1, 4)])
+    assert len(told(stream, 3, after="0")) == 3
+    stream.on_gap(3, 1, "restored")
+    stream.on_commit([commit(2, Change("create", "/new"))])
+    assert paths_of(told(stream, 1, after="1")) == [["/new"]]
+
+
+def test_only_the_newest_bytes_are_shared(stream: ChangeStream, reads: list[int]) -> None:
+    value = b"x" * (slices.KEPT_BYTES // 4)
+    stream.on_commit([commit(n, Change("create", f"/n{n}", value)) for n in range(1, 6)])
+    told(stream, 5, after="0")
+    assert reads == [0, 1, 2, 3, 4]
+    told(stream, 3, after="2")
+    told(stream, 1, after="1")
+    assert reads[5:] == [1]
 
 
 def test_a_hole_in_the_log_is_a_gap(stream: ChangeStream) -> None:
