@@ -523,12 +523,10 @@ def set_acl(shell: Surroundings, a: Arguments) -> None:
         return
     failed = 0
     refused: list[str] = []
-    for node in walk(shell.client, path, refused=refused):
-        try:
-            shell.client.set_acl(node, acl, expected)
-        except ZkError as error:
-            failed += 1
-            shell.out(code_message(error))
+    paths = walk(shell.client, path, refused=refused)
+    for error in shell.client.set_acl_of_many(paths, acl, expected):
+        failed += 1
+        shell.out(code_message(error))
     if failed or refused:
         left_out = [_left_out(refused)] if refused else []
         changed = [f"the ACL of {failed} node(s) was not changed"] if failed else []

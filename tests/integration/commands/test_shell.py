@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,8 @@ from tests.integration.commands.shells import target as target
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.records import WORLD_ALL
 from zkd.cli.shell_session import Shell
-from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client import requests as rq
+from zkd.ops.client.session import WRITES_IN_FLIGHT, Client, ZkError
 from zkd.ops.client.subtree.reading import walk
 
 # -- one-shot ------------------------------------------------------------------------------------
@@ -126,6 +128,49 @@ def test_acls(run: Run, root: str) -> None:
     assert run("setAcl", "-R", root, "world:anyone:cdrwa")[0] == 0
     assert run("getAcl", "-s", f"{root}/a")[1].splitlines()[2].startswith("cZxid = ")
     assert run("setAcl", root, "auth::r") == (1, "", f"Acl is not valid : {root}\n")
+
+
+def test_a_recursive_acl_applies_before_the_children_are_listed(run: Run, root: str) -> None:
+    """The first ACL takes the right to list from the caller, and the second returns it."""
+    for name in ("a", "a/x", "a/x/y", "b"):
+        run("create", f"{root}/{name}")
+    for name in ("a/x", "a"):
+        status, out, err = run("setAcl", "-R", f"{root}/{name}", "world:anyone:cdwa")
+        assert (status, out) == (1, "")
+        assert err.endswith(f"the children of {root}/{name}\n")
+    assert run("getAcl", f"{root}/a/x/y")[1] == "'world,'anyone\n: cdrwa\n"
+    assert run("setAcl", "-R", root, "world:anyone:cdra") == (0, "", "")
+    assert run("getAcl", f"{root}/a/x/y")[1] == "'world,'anyone\n: cdra\n"
+
+
+def test_a_recursive_acl_names_each_failure_in_order(run: Run, target: Target, root: str) -> None:
+    paths = [f"{root}/{number:03}" for number in range(WRITES_IN_FLIGHT + 10)]
+    changed = [paths[0], paths[WRITES_IN_FLIGHT // 2], paths[-1]]
+    with connected(target.hosts) as (client, _):
+        client.call(rq.multi(rq.create(path, b"", WORLD_ALL, 0, 0) for path in paths), root)
+        for path in changed:
+            client.set_acl(path, WORLD_ALL)
+        status, out, _ = run("setAcl", "-R", "-v", "0", root, "world:anyone:cdra")
+        assert status == 1
+        assert out.splitlines() == [f"KeeperErrorCode = BadVersion for {one}" for one in changed]
+        assert [path for path in paths if client.get_acl(path)[0] == [*WORLD_ALL]] == changed
+
+
+def test_many_acls_are_sent_before_the_first_is_answered(target: Target, root: str) -> None:
+    with Proxy(target.hosts) as line, connected(line.hosts) as (client, _):
+
+        def paths() -> Iterator[str]:
+            line.answers = False
+            yield from [root] * 3
+            until(lambda: other.get_acl(root)[1].aversion == 3)
+            line.disconnect()
+            raise ZkError(Err.NO_NODE, "/listed")
+
+        codes: list[int] = []
+        with connected(target.hosts) as (other, _), pytest.raises(ZkError, match="/listed"):
+            codes.extend(error.code for error in client.set_acl_of_many(paths(), WORLD_ALL))
+        line.answers = True
+    assert codes == [Err.CONNECTION_LOSS] * 3
 
 
 def test_authentication(run: Run, root: str) -> None:

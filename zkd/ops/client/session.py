@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from itertools import islice
@@ -58,6 +58,8 @@ LISTING_BATCH = 200
 LISTINGS_IN_FLIGHT = 3
 """The server prepares the next listings while this client reads one."""
 MULTIS_IN_FLIGHT = 10
+WRITES_IN_FLIGHT = 250
+"""Enough to share each fsync among many. A lost connection leaves this many writes in doubt."""
 PART_BYTES = 17
 """The bytes of a delete in a multi, without its path."""
 WATCHES_BATCH = 200
@@ -395,6 +397,31 @@ class Client:
             if done:
                 progress(min(number * batch, len(paths)))
         return done
+
+    def set_acl_of_many(
+        self, paths: Iterable[str], acl: Sequence[rec.ACL], version: int = -1
+    ) -> Iterator[ZkError]:
+        """Set the ACL of each znode, and yield the errors in order. A multi cannot set an ACL, so
+        these are single writes. Each is sent before the next path is taken, so a read by `paths`
+        sees all earlier ones. If `paths` raises ZkError, the earlier errors come first."""
+        waiting: deque[tuple[Sent, str]] = deque()
+
+        def errors(left: int) -> Iterator[ZkError]:
+            while len(waiting) > left:
+                try:
+                    self.receive(*waiting.popleft())
+                except ZkError as error:
+                    yield error
+
+        try:
+            for path in paths:
+                waiting.append((self.send(rq.set_acl(self.full(path), acl, version)), path))
+                if len(waiting) == WRITES_IN_FLIGHT:
+                    yield from errors(WRITES_IN_FLIGHT // 2)
+        except ZkError:
+            yield from errors(0)
+            raise
+        yield from errors(0)
 
     # -- watches -------------------------------------------------------------------------------
 

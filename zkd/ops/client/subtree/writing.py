@@ -7,7 +7,7 @@ another client interferes, the batch is compared again and the remainder is writ
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
@@ -209,9 +209,8 @@ class SubtreeWriter:
     def _do(self, znodes: dict[str, SubtreeZnode], there: dict[str, tuple[bool, bool]]) -> None:
         """Create what is missing and change what differs. Raises ZkError."""
         full = self.client.full
-        while self._closing:
-            path, closed = self._closing.popitem()
-            self.client.call(rq.set_acl(full(path), closed, -1), path)
+        closing, self._closing = self._closing, {}
+        self._set_acls(closing)
         changes: list[tuple[str, rq.WireRequest]] = []
         for path, znode in znodes.items():
             if path not in there:
@@ -228,14 +227,17 @@ class SubtreeWriter:
                 if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
                     raise ZkError(code, path)
         # A multi cannot set an ACL. The new one may forbid to set the data, so it comes last.
+        self._set_acls({path: znodes[path].acl for path, (_, acl) in there.items() if acl})
+        self._empty.clear()
+
+    def _set_acls(self, acls: Mapping[str, Sequence[ACL]]) -> None:
+        """Send all writes, and then wait for them. Raises ZkError."""
         answers = [
-            (path, self.client.send(rq.set_acl(full(path), znodes[path].acl, -1)))
-            for path, (_, acl) in there.items()
-            if acl
+            (path, self.client.send(rq.set_acl(self.client.full(path), acl, -1)))
+            for path, acl in acls.items()
         ]
         for path, answer in answers:
             self.client.receive(answer, path)
-        self._empty.clear()
 
     def _call(self, path: str, request: rq.WireRequest) -> None:
         """Send one change. If a new znode cannot get its data, it is deleted, because a later
