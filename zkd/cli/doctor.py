@@ -18,7 +18,7 @@ from zkd.config import Config
 from zkd.config.exposures import Exposure
 from zkd.ops.client.addresses import is_host
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis import checkup
+from zkd.ops.diagnosis import checkup, file_modes
 from zkd.ops.diagnosis.examination import Examined
 from zkd.ops.diagnosis.tree_checks import (
     KEPT_EVERY,
@@ -81,8 +81,8 @@ def all_(target: Target, as_json: bool) -> None:
     except PortsUnknown as error:
         names = target.addresses
         alone = f"warning: no trees were compared: {error.what}; {error.mend}"
-    local = checkup.local_files(target)
-    exposed = [] if local is None else checkup.wrong_permissions(local)
+    local = file_modes.local_files(target)
+    exposed = [] if local is None else file_modes.wrong_permissions(local)
     if local is not None and not as_json:
         _print_files(local, exposed)
     with ThreadPoolExecutor(1) as thread:  # so that a hung server is waited for only once
@@ -95,7 +95,7 @@ def all_(target: Target, as_json: bool) -> None:
             status.as_object() | reason_lists("faults", checkup.faults_of(status))
             for status in statuses
         ]
-        rows = list(map(checkup.file_object, exposed))
+        rows = list(map(file_modes.file_object, exposed))
         compared = None if trees is None else trees.as_object()
         members = [{"id": sid, **report} for sid, report in reports.answers.items()]
         others = {"members": members, "silent_members": reports.silent_json()}
@@ -166,9 +166,9 @@ def files(target: Target, as_json: bool) -> None:
 
     Exit status: 1 if such files are found.
     """
-    exposures = checkup.wrong_permissions(target.files)
+    exposures = file_modes.wrong_permissions(target.files)
     if as_json:
-        options.print_json({"files": list(map(checkup.file_object, exposures))})
+        options.print_json({"files": list(map(file_modes.file_object, exposures))})
     else:
         _print_files(target.files, exposures)
     raise SystemExit(1 if exposures else 0)

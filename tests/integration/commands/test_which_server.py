@@ -18,7 +18,7 @@ from zkd.cli import doctor
 from zkd.config import holder
 from zkd.ops.client.profile import read_profile
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.checkup import local_files
+from zkd.ops.diagnosis.file_modes import local_files
 from zkd.testing.throwaway import Server
 
 

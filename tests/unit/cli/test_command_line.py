@@ -191,11 +191,12 @@ def test_every_subcommand_shows_its_help(capsys: pytest.CaptureFixture[str]) -> 
 
 
 def imported_by(statement: str) -> set[str]:
+    """The modules that a statement imports, with their packages."""
     code = f"import sys; {statement}; print(' '.join(sys.modules))"
     done = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=30
     )
-    return {name.partition(".")[0] for name in done.stdout.splitlines()[-1].split()}
+    return set(done.stdout.splitlines()[-1].split())
 
 
 def test_serve_is_reached_without_the_libraries_of_the_other_commands() -> None:
@@ -203,10 +204,17 @@ def test_serve_is_reached_without_the_libraries_of_the_other_commands() -> None:
     assert modules.isdisjoint({"click", "rich", "kazoo", "prompt_toolkit", "pytest", "zmq"})
 
 
+def test_status_loads_no_code_for_snapshots_trees_or_plugins() -> None:
+    modules = imported_by("import zkd.cli; zkd.cli.main(['status', '--help'])")
+    assert "zkd.ops.ensemble.verdict" in modules
+    own = {"zkd.ops.snapshots", "zkd.storage.txnlog", "zkd.tree.state", "zkd.plugins.loader"}
+    assert modules.isdisjoint(own | {"asyncio", "importlib.metadata", "rich"})
+
+
 def test_the_pytest_plugin_is_cheap_to_load() -> None:
     before = imported_by("import pytest")
     modules = imported_by("import pytest, zkd.testing.plugin")
-    assert modules - before == {"zkd"}
+    assert {name.partition(".")[0] for name in modules - before} - before == {"zkd"}
     assert "kazoo" not in modules
 
 

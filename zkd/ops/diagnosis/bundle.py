@@ -35,7 +35,7 @@ from zkd.config import Config, exposures
 from zkd.config.loader import examine
 from zkd.config.redaction import Redactor
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.checkup import file_object, wrong_permissions
+from zkd.ops.diagnosis.file_modes import file_object, wrong_permissions
 from zkd.ops.diagnosis.requests import rows_of
 from zkd.ops.local.processes import answers_at, folder_of_server
 from zkd.storage.files import KEY_NAME

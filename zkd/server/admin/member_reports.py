@@ -14,7 +14,7 @@ from zkd.base.bus.queries import Statistics
 from zkd.config import Config
 from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
-from zkd.ops.backup.status import summary
+from zkd.ops.backup.summary import summary
 from zkd.ops.ensemble.reports import Gauges
 from zkd.ops.local.tenants import tenants_in
 from zkd.ops.reasons import reason_fields
