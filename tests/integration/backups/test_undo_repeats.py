@@ -17,6 +17,7 @@ from tests.harness.errors import assert_facts, assert_fails
 from tests.harness.waiting import until
 from tests.integration.backups.undoing import answering_on_terminal, interrupted_after, report_of
 from zkd.base.errors import Reason
+from zkd.base.jute.changes import changes
 from zkd.ops.archive.history import Moment
 from zkd.ops.restore import actions, finding, live, naming, reading, runs
 from zkd.testing import Server
@@ -484,3 +485,29 @@ def test_every_member_knows_the_authors_and_the_undo(run_zkd):
         assert (status, values(app, paths)) == (0, {b"good"}), text
         login(three, "").sync("/")
         assert "already undone" in run_zkd("undo", "/members", three.data_dir, *arguments)[1]
+
+
+def test_an_undo_by_author_does_not_decode_an_applications_writes(server, app, undo, monkeypatch):
+    """The application writes before, during and after the mistake. Its write to a znode of the
+    mistake must survive."""
+    paths, script = configs(app, "/busy", 3), login(server, "slow")
+    app.create("/busy/beat")
+    for path in paths:
+        script.set(path, b"bad")
+        beats = [app.set_async("/busy/beat", b"") for _ in range(100)]
+        beats[-1].get()
+        if path == paths[0]:
+            app.set(paths[1], b"newer")
+    decoded = []
+
+    def counted(transaction):
+        found = changes(transaction)
+        decoded.extend(one.path for one in found)
+        return found
+
+    for module in ("changes", "scanning"):
+        monkeypatch.setattr(f"zkd.ops.archive.{module}.changes", counted)
+    assert undo("/busy", "--by", "digest:slow", "--since", "10m", "--yes")[0] == 0
+    assert [app.get(path)[0] for path in paths] == [b"good", b"newer", b"good"]
+    assert paths[0] in decoded
+    assert "/busy/beat" not in decoded

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.jute import records as rec
-from zkd.base.jute.codec import Malformed, Reader
+from zkd.base.jute.codec import Malformed, Reader, int_at, text
 from zkd.base.jute.names import CREATES, OP_NAMES, ZNODE_WRITES
 from zkd.base.jute.protocol import Err, Op
-from zkd.base.jute.txn import DecodedTxn, TxnHeader, decode_record, part_error
+from zkd.base.jute.txn import HEADER_BYTES, DecodedTxn, TxnHeader, decode, decode_record, part_error
 from zkd.base.omitted import is_omitted, size_of
 
 MULTI: Final = "multi"
@@ -120,6 +120,29 @@ def changes(transaction: DecodedTxn) -> list[TxnChange]:
             inner = rec.ErrorTxn(part_error(inner.err))
         operations.append(TxnChange(header, part.type, getattr(inner, "path", None) or "", inner))
     return operations
+
+
+def named_znodes(body: bytes) -> list[tuple[int, str]]:
+    """Return the type and the path of each of a transaction's `changes` that writes a znode. This
+    takes a fraction of the time of decoding it. Raises Malformed."""
+    op = int_at(body, HEADER_BYTES - 4)
+    if op in ZNODE_WRITES:
+        return [(op, _path_at(body, HEADER_BYTES))]
+    if op == Op.CLOSE_SESSION:
+        return [(change.type, change.path) for change in changes(decode(body))[:-1]]
+    named = []
+    if op == Op.MULTI:
+        reader = Reader(body, HEADER_BYTES)
+        for _ in range(reader.int_()):
+            if (kind := reader.int_()) in ZNODE_WRITES:
+                named.append((kind, _path_at(body, reader.pos + 4)))
+            reader.skip()
+    return named
+
+
+def _path_at(body: bytes, at: int) -> str:
+    """Read the path with which the record of every write begins."""
+    return text(body[at + 4 : at + 4 + int_at(body, at)])
 
 
 def refusal(operations: Iterable[TxnChange]) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -94,10 +94,13 @@ class ChangeFinder:
         """The wanted ephemerals that each session was seen to create, and that still exist."""
         self._owners: dict[str, int] = {}
 
-    def changes(self, segment: Segment) -> Iterator[HistoryEntry]:
-        """Yield the wanted changes in a segment. Raises Malformed."""
-        callers = Callers(segment.callers)
-        for body in segment.containing(self._needles):
+    def changes(
+        self, segment: Segment, select: Callable[[Iterable[bytes]], Iterable[bytes]] = iter
+    ) -> Iterator[HistoryEntry]:
+        """Yield the wanted changes in a segment. `select` may drop transactions before they are
+        decoded. Raises Malformed."""
+        callers = Callers(segment.overlapping_callers())
+        for body in select(segment.containing(self._needles)):
             entry = txn.decode(body)
             for change in self._entries([*self._unlisted(entry), *changes(entry)], callers):
                 if change.type != Op.SET_DATA:

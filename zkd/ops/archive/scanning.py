@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkd.base.jute import txn
 from zkd.base.jute.changes import TxnChange, changes
-from zkd.base.jute.codec import long_at
 from zkd.base.jute.names import ZNODE_WRITES
 from zkd.base.jute.protocol import Op
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
@@ -24,13 +23,13 @@ DECODE_STEP: Final = 2000
 
 
 def transactions(
-    timeline: ServerTimeline, path: str, after: int, upto: int, without: int | None = None
+    timeline: ServerTimeline, path: str, after: int, upto: int, is_wanted: Callable[[bytes], bool]
 ) -> Iterator[list[TxnChange]]:
     """Yield all writes of each transaction that changes a subtree, the oldest transaction first.
-    `without` is the signed ID of a session to skip. Raises OperatorError at a gap."""
+    `is_wanted` selects among them before they are decoded. Raises OperatorError at a gap."""
     for segment in timeline.unbroken(after, upto, keys_of(path, recursive=True)):
         for body in segment.containing([path.encode()]):
-            if long_at(body, 0) == without:
+            if not is_wanted(body):
                 continue
             operations = changes(txn.decode(body))
             writes = [change for change in operations if change.type in ZNODE_WRITES]

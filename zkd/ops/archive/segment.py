@@ -151,6 +151,10 @@ class Segment(Sequence[bytes]):
         headers = map(_SESSION.unpack_from, repeat(self.content), self._offsets[:-1])
         return {session for (session,) in set(headers)}
 
+    def overlapping_callers(self) -> list[Caller]:
+        """Return the callers that may have written here. A part has those of its whole segment."""
+        return [one for one in self.callers if one.first <= self.last and one.last > self.after]
+
     def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
         """Yield, in order, the transactions in which one of the byte strings `needles` begins."""
         indexes: set[int] = set()
@@ -162,7 +166,7 @@ class Segment(Sequence[bytes]):
                 index = bisect_right(self._offsets, at) - 1
                 indexes.add(index)
                 at = self.content.find(needle, self._offsets[index + 1])
-        return map(self.__getitem__, sorted(indexes))
+        return self._at(indexes)
 
     def matching(self, *patterns: re.Pattern[bytes]) -> Iterator[bytes]:
         """Yield, in order, the transactions in which a match of one of the patterns begins."""
@@ -173,7 +177,11 @@ class Segment(Sequence[bytes]):
                 index = bisect_right(self._offsets, match.start()) - 1
                 indexes.add(index)
                 match = pattern.search(self.content, self._offsets[index + 1])
-        return map(self.__getitem__, sorted(indexes))
+        return self._at(indexes)
+
+    def _at(self, indexes: set[int]) -> Iterator[bytes]:
+        content, offsets = self.content, self._offsets
+        return (content[offsets[index] : offsets[index + 1]] for index in sorted(indexes))
 
     # -- as a file -----------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import TxnChange
+from zkd.base.jute.codec import long_at
 from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.config.derived import tree_settings
@@ -39,7 +40,10 @@ def writes_since(
     Raises OperatorError."""
     with timeline_of(server) as timeline:
         last = timeline.committed if upto is None else upto
-        for writes in scanning.transactions(timeline, top, after, last, without):
+        found = scanning.transactions(
+            timeline, top, after, last, lambda body: long_at(body, 0) != without
+        )
+        for writes in found:
             yield from (change for change in writes if is_below(change.path, top))
 
 

@@ -12,6 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.ops.archive.history import Moment
 from zkd.ops.restore.actions import REPEAT_MS, Action, actions_of
+from zkd.ops.restore.focus import Focus
 from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, Position, Run, RunPage
@@ -177,7 +178,7 @@ def _selected(
     page, given = RunPage(Position(upto, {}), math.inf), {own.by for own in ranges}
     is_whole, unknown, marks = True, None, history.marks(MAX_ZXID)
     needs_authors = not all(by.startswith("0x") for by in given)
-    for changes, part in history.backwards(path, after, upto, period[0]):
+    for changes, part in history.backwards(path, after, upto, period[0], Focus(page, given)):
         check(page.count)
         for one in changes if needs_authors else ():
             if one.author_unknown and one.time_ms <= period[1]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Container, Iterator
+from functools import partial
 from itertools import chain
 
 from zkd.base.errors import Reason
@@ -18,6 +19,7 @@ from zkd.ops.archive.changes import ChangeFinder, HistoryEntry, keys_of
 from zkd.ops.archive.segment import Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
+from zkd.ops.restore.focus import Focus
 from zkd.ops.restore.marks import PARENT, UndoMark, UndoMarks
 from zkd.ops.restore.selection import author_of_caller
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -40,11 +42,18 @@ class HistoryReader:
         self._marks_above = timeline.committed
 
     def backwards(
-        self, path: str, after: int = 0, upto: int = MAX_ZXID, since_ms: float = -math.inf
+        self,
+        path: str,
+        after: int = 0,
+        upto: int = MAX_ZXID,
+        since_ms: float = -math.inf,
+        focus: Focus | None = None,
     ) -> Iterator[Step]:
-        """The changes of a subtree above the zxid `after` up to `upto`, back to a time."""
+        """The changes of a subtree above the zxid `after` up to `upto`, back to a time. With
+        `focus`, each step must be added to its page before the next one is taken."""
         for part in scanning.parts(self.timeline, after, upto, keys_of(path, recursive=True)):
-            changes = ChangeFinder(path, recursive=True).changes(part)
+            select = partial(focus.select, segment=part) if focus else iter
+            changes = ChangeFinder(path, recursive=True).changes(part, select)
             yield self.completed([one for one in changes if one.time_ms >= since_ms])[::-1], part
             if part.first_ms < since_ms:
                 return

@@ -13,18 +13,19 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import count, groupby
 from pathlib import Path
 from typing import Any, Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.base.jute.changes import TxnChange
+from zkd.base.jute.changes import TxnChange, named_znodes
 from zkd.base.jute.names import CREATES
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive import scanning
+from zkd.ops.archive.segment import zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import merging
 from zkd.ops.restore.actions import Action
@@ -135,11 +136,10 @@ def opened(
             db.pragma("journal_mode", "off")
             db.pragma("synchronous", "off")
             db.execute(f"BEGIN; {_EVENTS}")
-            written = scanning.transactions(timeline, action.path, after, action.newest.zxid)
-            events = _events(timeline, action, written, check)
+            events = _events(timeline, action, after, check)
             rows = ((*split(path), *event) for path, event in events)
             db.executemany("INSERT INTO event VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
-            db.execute("CREATE INDEX by_path ON event (parent DESC, name DESC)")
+            db.execute("CREATE INDEX by_path ON event (parent DESC, name DESC, zxid)")
             yield Reversal(
                 db, action, past, tree_settings(server), check, Sequel(server, action, check)
             )
@@ -151,16 +151,39 @@ def opened(
 
 
 def _events(
-    timeline: ServerTimeline,
-    action: Action,
-    transactions: Iterable[list[TxnChange]],
-    check: Callable[[], None],
+    timeline: ServerTimeline, action: Action, after: int, check: Callable[[], None]
 ) -> Iterator[tuple[str, Event]]:
-    """Yield what every session did to each znode during the action. Raises PartOfMulti."""
+    """Yield what the action did, and then what others did meanwhile to its znodes and their
+    ancestors. Raises PartOfMulti."""
+    paths: set[str] = set()
+    numbers = count()
+
+    def read(is_wanted: Callable[[bytes], bool]) -> Iterator[tuple[str, Event]]:
+        def checked(body: bytes) -> bool:
+            if next(numbers) % CHECK_EVERY == 0:
+                check()
+            return is_wanted(body)
+
+        written = scanning.transactions(timeline, action.path, after, action.newest.zxid, checked)
+        return _events_of(timeline, action, written)
+
+    def interferes(body: bytes) -> bool:
+        return zxid_of(body) not in action.zxids and any(
+            path in paths or (op in CREATES and parent_and_name(path)[0] in paths)
+            for op, path in named_znodes(body)
+        )
+
+    for path, event in read(lambda body: zxid_of(body) in action.zxids):
+        paths.add(path)
+        yield path, event
+    yield from read(interferes)
+
+
+def _events_of(
+    timeline: ServerTimeline, action: Action, transactions: Iterable[list[TxnChange]]
+) -> Iterator[tuple[str, Event]]:
     last_parent = None
-    for number, writes in enumerate(transactions):
-        if number % CHECK_EVERY == 0:
-            check()
+    for writes in transactions:
         zxid, is_own = writes[0].zxid, writes[0].zxid in action.zxids
         outside = _changed_outside(writes, action.path) if is_own else {}
         if not all(_releases_ephemeral(timeline, change) for change in outside.values()):
@@ -211,7 +234,8 @@ class Reversal:
 
     def traces(self) -> Iterator[tuple[str, Trace]]:
         """Yield the znodes of the action and their ancestors, each znode before its parent."""
-        rows: Any = self._db.execute("SELECT * FROM event ORDER BY parent DESC, name DESC, rowid")
+        sql = "SELECT * FROM event ORDER BY parent DESC, name DESC, zxid, rowid"
+        rows: Any = self._db.execute(sql)
         for number, (key, events) in enumerate(groupby(rows, lambda row: row[:2])):
             if number % CHECK_EVERY == 0:
                 self._check()

@@ -150,6 +150,14 @@ class RunPage:
         """Whether no older change can belong to the page."""
         return self._next is not None and not self.open
 
+    @property
+    def is_closed(self) -> bool:
+        return self._next is not None
+
+    def awaits_creation(self, path: str) -> bool:
+        """Whether a run has deleted a znode whose creation was not seen yet."""
+        return path in self._deleters
+
     def add(self, changes: list[HistoryEntry], time_ms: int) -> None:
         """Take the changes of whole transactions. The history was read down to `time_ms`."""
         self.activity.update(change.session for change in changes if change.ephemeral)

@@ -83,6 +83,12 @@ def is_by(change: HistoryEntry, author: str) -> bool:
     return author in (EVERYONE, hex(change.session))
 
 
+def is_caller(caller: Caller, author: str) -> bool:
+    """Whether `is_by` holds for the changes of a caller."""
+    session = hex(caller.session % (1 << 64))
+    return author in (EVERYONE, session) or author in _names(caller.identity, caller.address)
+
+
 def host_of(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")
 

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
 
+from zkd.base.jute.changes import named_znodes
+from zkd.base.jute.protocol import Op
+from zkd.base.jute.txn import HEADER
 from zkd.config import Config
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
@@ -128,7 +132,9 @@ class Sequel:
             history = HistoryReader(timeline, server)
             self.action = action = replace(action, marks=history.marks(action.oldest.zxid))
             undos = {mark.session for mark in action.undos}
-            finder = ChangeFinder(action.path, recursive=set(action.paths()) != {action.path})
+            paths = set(action.paths())
+            finder = ChangeFinder(action.path, recursive=paths != {action.path})
+            concerns = partial(self._concerns, paths, undos)
             # An undo also returns the missing ancestors.
             above = upwards(action.path)[1:-1] if undos else ()
             finders = [finder, *(ChangeFinder(path, recursive=False) for path in above)]
@@ -138,12 +144,21 @@ class Sequel:
                 self.has_gap |= segment.after != self._read
                 self._read = segment.last
                 wanted = []
-                for change in chain.from_iterable(one.changes(segment) for one in finders):
+                found = (one.changes(segment, partial(filter, concerns)) for one in finders)
+                for change in chain.from_iterable(found):
                     if change.zxid in action.zxids or change.session in undos:
                         self._later.setdefault(change.path, Later())
                     wanted += [change] * (change.path in self._later)
                 for change in history.completed(wanted):
                     self._add(change, is_undo=change.session in undos)
+
+    def _concerns(self, paths: Container[str], undos: Container[int], body: bytes) -> bool:
+        """Whether a transaction belongs to the action or to one of its undos, or may write one of
+        their znodes. The end of a session need not name its znodes."""
+        session, _, zxid, _, op = HEADER.unpack_from(body)
+        if op == Op.CLOSE_SESSION or zxid in self.action.zxids or session % (1 << 64) in undos:
+            return True
+        return any(path in paths or path in self._later for _, path in named_znodes(body))
 
     def _add(self, change: HistoryEntry, *, is_undo: bool) -> None:
         later, written = self._later[change.path], _WRITTEN.get(change.op, DATA | ACL)

@@ -14,6 +14,7 @@ from typing import Final
 from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
 from zkd.ops.restore.actions import Action, actions_of
+from zkd.ops.restore.focus import Focus
 from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, DELETE, Position, Run, RunEntry, RunPage, is_routine
@@ -136,7 +137,8 @@ def _page(history: HistoryReader, query: _Query) -> tuple[list[_Entry], Position
 def _read(history: HistoryReader, query: _Query, room: int) -> tuple[RunPage, list[_Entry]]:
     page = RunPage(query.position, room, only_deletions=query.only_deletions, follows=_is_followed)
     began, lowest = time.monotonic(), query.position.upto
-    for changes, part in history.backwards(query.path, query.after, query.position.upto):
+    focus = Focus(page, [query.by])
+    for changes, part in history.backwards(query.path, query.after, lowest, focus=focus):
         page.add(changes, part.first_ms)
         passed, has_more, lowest = time.monotonic() - began, part.after > query.after, part.after
         if has_more and (passed > DELETION_WITHIN_S or page.count > DELETION_CHANGES):
