@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
+from zkd.base.blocking import WouldBlock
 from zkd.plugins import api
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
@@ -30,6 +31,12 @@ TIMEOUT_S: Final = 5.0
 
 SASL: Final = "sasl"
 """The scheme whose provider receives SASL packets."""
+
+QUICK_PLUGINS: Final = frozenset({"auth.digest", "auth.ensemble", "auth.ip", "auth.sasl"})
+"""The built-in plugins whose logins take microseconds, or else call `about_to_block`."""
+
+QUICK_BYTES: Final = 4096
+"""The longest credential of a quick login. Decoding and hashing a megabyte takes milliseconds."""
 
 PLAIN: Final = object()
 """The `state` of a login for which the provider has returned a plain sequence of identities."""
@@ -70,6 +77,7 @@ class _Scheme:
     def __init__(self, loaded: Loaded[api.AuthProvider]) -> None:
         self.loaded = loaded
         self.name = loaded.item.scheme
+        self.is_quick = loaded.source.shipped and loaded.source.plugin in QUICK_PLUGINS
         self.threads = ThreadPoolExecutor(LOGINS_MAX, f"login {self.name}")
         self.loop = _OwnLoop(self.name)
 
@@ -100,6 +108,12 @@ class LoginCalls:
         """
         active = self._active.get(scheme)
         return None if active is None else active.threads
+
+    def is_quick(self, scheme: str, size: int) -> bool:
+        """Return whether an event loop may call `login` or `step` within `without_blocking`, for a
+        credential of `size` bytes."""
+        active = self._active.get(scheme)
+        return active is not None and active.is_quick and size <= QUICK_BYTES
 
     def login(
         self, scheme: str, data: bytes, origin: api.Origin, timeout_s: float = TIMEOUT_S
@@ -184,7 +198,7 @@ class LoginCalls:
     def _translating_errors(self, active: _Scheme, when: str) -> Iterator[None]:
         try:
             yield
-        except (api.AuthFailed, api.Disconnect):
+        except (api.AuthFailed, api.Disconnect, WouldBlock):
             raise
         except TimeoutError:
             raise api.Unavailable("the auth provider timed out") from None

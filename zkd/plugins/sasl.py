@@ -8,8 +8,10 @@ credentials come from zkd's users file, a keytab or a JAAS file (zkd/base/sasl/l
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
+from zkd.base.blocking import about_to_block
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import gss, principals
 from zkd.base.sasl.digest import CLIENTS, DigestServer, Keys, keys
@@ -50,19 +52,22 @@ class SaslServer:
 
         `identities_of` receives the client's name after `security.auth_to_local` was applied.
         """
-        if not self._logins.get() and self._super_keys is None:
-            return None
-        return _Exchange(self._mechanism, lambda who: identities_of(self._naming.identity(who)))
-
-    def _mechanism(self, token: bytes) -> ServerSide:
-        """Return the mechanism that the client's first token selects. Raises SaslFailed."""
         known = self._logins.get()
+        if not known and self._super_keys is None:
+            return None
+        return _Exchange(
+            partial(self._mechanism, known), lambda who: identities_of(self._naming.identity(who))
+        )
+
+    def _mechanism(self, known: KnownLogins, token: bytes) -> ServerSide:
+        """Return the mechanism that the client's first token selects. Raises SaslFailed."""
         if not token and self._fips:
             raise SaslFailed("fips-mode=true forbids DIGEST-MD5")
         if not token:
             return DigestServer(CLIENTS, lambda user: self._keys(known, user))
         if known.kerberos is None:
             raise SaslFailed("Kerberos is not configured on this server")
+        about_to_block()  # for the keytab
         try:
             return gss.GssServer(known.kerberos)
         except OperatorError as error:

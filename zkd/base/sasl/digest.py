@@ -93,10 +93,13 @@ def parse(token: bytes) -> dict[str, bytes]:
         if found is None:
             raise SaslFailed(f"the token cannot be read from byte {at}")
         at = found.end()
-        name = found[1].decode().lower()
+        raw_name, quoted, value = found.groups()
+        name = raw_name.decode().lower()
         if name in said:
             raise SaslFailed(f"{name} appears twice")
-        said[name] = _ESCAPED.sub(rb"\1", found[2]) if found[3] is None else found[3]
+        if value is None:
+            value = _ESCAPED.sub(rb"\1", quoted) if b"\\" in quoted else quoted  # faster
+        said[name] = value
     return said
 
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.blocking import about_to_block
 from zkd.base.errors import OperatorError
 from zkd.base.sasl.mechanism import SaslFailed
 
@@ -107,6 +108,7 @@ class _Side(ABC):
 
     def step(self, token: bytes) -> bytes | None:
         """Return the answer to a token, or None if there is no answer. Raises SaslFailed."""
+        about_to_block()  # for the replay cache or the KDC
         try:
             return self._step(token)
         except self._gss.exceptions.GSSError as error:

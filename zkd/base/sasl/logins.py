@@ -15,11 +15,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Generic, TypeVar
 
+from zkd.base.blocking import about_to_block
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import digest, jaas, users
 from zkd.base.sasl.digest import DigestService, Keys
 from zkd.base.sasl.gss import KerberosLogin
 from zkd.base.sasl.java_properties import JAAS_FILE
+from zkd.base.system.file_systems import is_local
 
 T = TypeVar("T")
 
@@ -52,6 +54,7 @@ class WatchedFile(Generic[T]):
         self._lock = threading.Lock()
         self._mark = self._look()
         self._value = read(path)
+        self._is_local = is_local(path)
 
     def _look(self) -> tuple[int, ...]:
         try:
@@ -64,17 +67,22 @@ class WatchedFile(Generic[T]):
         """Return the present content of the file, or the last content that could be read.
 
         While one thread reads a changed file the others wait, so that none of them accepts a
-        removed user.
+        removed user. For an unchanged file on a local file system, this does not block.
         """
+        if self._is_local and self._look() == self._mark:
+            return self._value
+        about_to_block()
         with self._lock:
             mark = self._look()
             if mark != self._mark:
-                self._mark = mark
+                self._is_local = is_local(self._path)  # a link may have another target now
                 try:
                     self._value = self._read(self._path)
                     log.info("%s was reloaded", self._path)
                 except OperatorError as error:
                     log.error("%s: the previous users remain valid", error)
+                finally:
+                    self._mark = mark  # last, because it is read without the lock
             return self._value
 
 

@@ -1,4 +1,4 @@
-"""Tests whether a file system has the features that a data directory needs.
+"""Tests whether a file system is local, and has the features that a data directory needs.
 
 The probe uses a file of its own and writes no data, so it works beside a running server. Any error
 that does not mean "not supported", such as a full disk, proves nothing and is ignored.
@@ -22,6 +22,10 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
 
 NOT_SUPPORTED = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP)
+LOCAL_TYPES = frozenset(
+    {"btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "ramfs", "tmpfs", "xfs", "zfs"}
+)
+"""The file systems whose kernel caches answer a repeated stat(2), unlike NFS or FUSE."""
 
 
 class Feature(StrEnum):
@@ -37,6 +41,23 @@ _REMEDIES = {
     Feature.LOCKS: "; on NFS, you can instead start the lock service or mount version 4",
     Feature.MAPPINGS: "; on FUSE, you can instead mount without direct_io",
 }
+
+
+def is_local(path: Path) -> bool:
+    """Return whether a file, its directories and the targets of their links are known to be on
+    local file systems."""
+    import psutil  # most commands do not need it
+
+    try:
+        types = {Path(one.mountpoint): one.fstype for one in psutil.disk_partitions(all=True)}
+        targets = [Path(os.path.realpath(part)) for part in (path, *path.absolute().parents)]
+    except OSError:
+        return False
+    return all(
+        next((types[part] for part in (target, *target.parents) if part in types), "")
+        in LOCAL_TYPES
+        for target in targets
+    )
 
 
 def nearest_directory(folder: Path) -> Path:

@@ -8,11 +8,14 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
+from types import SimpleNamespace
 
+import psutil
 import pytest
 from click.testing import CliRunner
 
 from tests.harness.errors import raises
+from zkd.base.blocking import WouldBlock, without_blocking
 from zkd.base.sasl import jaas, users
 from zkd.base.sasl.digest import CLIENTS, SERVERS, keys
 from zkd.base.sasl.gss import KerberosLogin
@@ -175,3 +178,20 @@ def test_no_thread_gets_the_old_users_while_another_reads_the_new_file(tmp_path)
         wait([second], 0.2)  # it must not answer meanwhile
         may_end.set()
         assert (first.result(), second.result()) == ("changed", "changed")
+
+
+@pytest.mark.parametrize("remote", ["links", "files"])
+def test_a_file_on_the_network_is_left_to_threads(tmp_path, monkeypatch, remote):
+    link, file = tmp_path / "links/users", tmp_path / "files/users"
+    for path in (link, file):
+        path.parent.mkdir()
+    file.write_text("ann")
+    link.symlink_to(file)
+    mounts = [SimpleNamespace(mountpoint="/", fstype="ext4")]
+    monkeypatch.setattr(psutil, "disk_partitions", lambda **_: mounts)
+    assert without_blocking(WatchedFile(link, Path.read_text).get) == "ann"
+    mounts.append(SimpleNamespace(mountpoint=str(tmp_path.resolve() / remote), fstype="nfs4"))
+    watched = WatchedFile(link, Path.read_text)
+    with pytest.raises(WouldBlock):
+        without_blocking(watched.get)
+    assert watched.get() == "ann"

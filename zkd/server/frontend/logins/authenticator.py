@@ -1,7 +1,8 @@
 """Auth packets, SASL packets, and the connections that lack a required identity.
 
 An auth provider is called outside the event loop, with a time limit, and only its client waits
-(`ZooKeeperServer.java`: processPacket, processSasl).
+(`ZooKeeperServer.java`: processPacket, processSasl). Only the built-in logins that neither wait nor
+take long run in the event loop, because the way to a thread and back costs more than they do.
 
 With `enforce.auth.*` or `sessionRequireClientSASLAuth`, a connection is UNPROVEN until it has an
 identity of a required scheme. Any request but a login closes it with error -124
@@ -118,13 +119,10 @@ class Authenticator:
         work: Callable[[], object],
         done: Callable[[Any], None],
     ) -> None:
-        """Suspend a client's requests; run `work` in a thread, and pass its result to `done`.
+        """Suspend a client's requests; run `work`, and pass its result to `done`.
         `size` is the length of the credential."""
         client.pending_bytes += states.REQUEST_BYTES + size
         self._stop_pings(client)
-        self._ping_timers[client] = self._loop.call_later(
-            PINGS_EVERY_S, self._on_ping_timer, client
-        )
 
         def returned(result: object) -> None:
             self._stop_pings(client)
@@ -132,14 +130,18 @@ class Authenticator:
             done(result)
 
         client.hold_for_login()
-        self._logins.ask(client, scheme, work, returned)
+        if self._logins.ask(client, scheme, size, work, returned):
+            self._plan_pings(client)
+
+    def _plan_pings(self, client: ClientConnection) -> None:
+        self._ping_timers[client] = self._loop.call_later(
+            PINGS_EVERY_S, self._on_ping_timer, client
+        )
 
     def _on_ping_timer(self, client: ClientConnection) -> None:
         del self._ping_timers[client]
         if self._logins.waits(client):
-            self._ping_timers[client] = self._loop.call_later(
-                PINGS_EVERY_S, self._on_ping_timer, client
-            )
+            self._plan_pings(client)
             self._answer_pings(client)
 
     def _stop_pings(self, client: ClientConnection) -> None:
@@ -215,7 +217,8 @@ class Authenticator:
             exchange, answer = result
             identities = exchange.identities if exchange is not None else None
             client.login = exchange if identities is None else None
-            self._logins.grant(client, SASL, api.Login(identities or (), state=PLAIN), monotonic())
+            if identities:
+                self._logins.grant(client, SASL, api.Login(identities, state=PLAIN), monotonic())
             self._answer(client, xid, replies.buffer(answer))
 
     def _answer(self, client: ClientConnection, xid: int, body: bytes) -> None:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from zkd.base.blocking import WouldBlock, without_blocking
 from zkd.base.bus.messages import IDENTITIES
 from zkd.base.defects import DEFECTS
 from zkd.base.units import hexadecimal
@@ -26,7 +27,7 @@ from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.logins import login_book
 from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, Retry
-from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall
+from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall, outcome
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
@@ -92,12 +93,23 @@ class ClientLogins:
         self,
         client: ClientConnection,
         scheme: str,
+        size: int,
         work: Callable[[], object],
         done: Callable[[Any], None],
-    ) -> None:
-        """Run `work` in a thread of the scheme's auth provider. Unless the connection has closed,
-        call `done` with the result, or with the AuthFailed or Disconnect that was raised."""
+    ) -> bool:
+        """Run `work`, the check of a credential of `size` bytes, and return whether it needs one of
+        the provider's threads. Unless the connection has closed, `done` is later called with the
+        result, or with the AuthFailed or Disconnect that was raised."""
+        if self._auth.is_quick(scheme, size):
+            result = outcome(partial(without_blocking, work))
+            if not isinstance(result, WouldBlock):
+                self._cancel(client)
+                # Other clients are served between the logins that one client sends together.
+                soon = self._loop.call_soon(self._returned, client, client, done, result)
+                self._next[client] = soon.cancel
+                return False
         self._call(client, client, self._queue(scheme, "authenticate"), work, done)
+        return True
 
     def waits(self, client: ClientConnection) -> bool:
         """Return whether the connection waits for an auth provider's answer to its login."""
@@ -133,24 +145,25 @@ class ClientLogins:
         work: Callable[[], object],
         done: Callable[[Any], None],
     ) -> None:
-        def returned(result: object) -> None:
-            del self._next[owner]
-            if client.state == states.CLOSED or client.login_is_over():
-                return  # a login that has ended is not extended: its timer closes the connection
-            if isinstance(result, BaseException) and not isinstance(
-                result, (AuthFailed, Disconnect)
-            ):
-                client.fail(result)
-                return
-            try:
-                done(result)
-            except DEFECTS as defect:
-                client.fail(defect)
-
         self._cancel(owner)
+        returned = partial(self._returned, client, owner, done)
         call = ProviderCall(work, returned, self._config.auth_timeout / 1000)
         self._next[owner] = partial(queue.drop, call)
         queue.add(call)
+
+    def _returned(
+        self, client: ClientConnection, owner: Owner, done: Callable[[Any], None], result: object
+    ) -> None:
+        del self._next[owner]
+        if client.state == states.CLOSED or client.login_is_over():
+            return  # a login that has ended is not extended: its timer closes the connection
+        if isinstance(result, BaseException) and not isinstance(result, (AuthFailed, Disconnect)):
+            client.fail(result)
+            return
+        try:
+            done(result)
+        except DEFECTS as defect:
+            client.fail(defect)
 
     def _cancel(self, owner: Owner) -> None:
         if cancel := self._next.pop(owner, None):

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from zkd.base.blocking import WouldBlock
 from zkd.plugins.api import AuthFailed, Disconnect, Unavailable
 
 
@@ -75,7 +76,7 @@ class CallQueue:
             self._free -= 1
             if not self._clients_wait:
                 self._limit(call)
-            running = self._loop.run_in_executor(self._threads, _outcome, call.work)
+            running = self._loop.run_in_executor(self._threads, outcome, call.work)
             running.add_done_callback(partial(self._returned, call))
 
     def _returned(self, call: ProviderCall, running: asyncio.Future[object]) -> None:
@@ -95,10 +96,11 @@ class CallQueue:
         call.done(Unavailable(reason))
 
 
-def _outcome(work: Callable[[], object]) -> object:
+def outcome(work: Callable[[], object]) -> object:
+    """Return the result of a call to an auth provider, or the exception that it has raised."""
     try:
         return work()
-    except (AuthFailed, Disconnect) as refusal:  # its frames would form a cycle with the future
+    except (AuthFailed, Disconnect, WouldBlock) as refusal:  # its frames would form a cycle
         refusal.__cause__ = refusal.__context__ = None
         return refusal.with_traceback(None)
     except BaseException as error:  # noqa: BLE001  it is passed to the event loop
