@@ -42,6 +42,9 @@ class Base(Protocol):
     def ephemerals(self, owner: int) -> list[str]:
         """Return the paths of the ephemerals of the session `owner`."""
 
+    def all_ephemerals(self) -> list[tuple[int, str]]:
+        """Return the owner and the path of each ephemeral."""
+
     def sessions(self) -> dict[int, int]:
         """Return the timeout in ms of each session, by session ID."""
 

@@ -294,11 +294,11 @@ class NodeStore:
 
     # ---- by owner
 
-    def ephemerals(self, session: int) -> set[str]:
-        """Return the paths of a session's ephemerals, in the tree file or only in memory."""
+    def ephemerals(self, session: int, stored: list[str]) -> set[str]:
+        """Return the paths of a session's ephemerals, given those that the tree file has."""
         own = self._nodes
         paths = set(self._ephemerals.get(session, ()))
-        for path in self.base.ephemerals(session):
+        for path in stored:
             node = own.get(path)
             if node is None or (node.stat and owner(node.stat) == session):
                 paths.add(path)

@@ -435,11 +435,27 @@ class TreeState:
         effects.append((fx.SESSION, session, timeout_ms))
 
     def ephemerals(self, session: int) -> set[str]:
-        """Return the paths of a session's ephemerals. A session ID of server 255 can have the bits
-        that mark a TTL node in ephemeralOwner, so its nodes are sought among the TTL nodes."""
+        """Return the paths of a session's ephemerals."""
+        return self._ephemerals(session, self.nodes.base.ephemerals(session))
+
+    def ephemerals_by_session(self) -> dict[int, list[str]]:
+        """Return the sorted paths of the ephemerals of each open session that has any."""
+        stored: dict[int, list[str]] = {}
+        for session, path in self.nodes.base.all_ephemerals():
+            stored.setdefault(session, []).append(path)
+        owned: dict[int, list[str]] = {}
+        for session in self.sessions:
+            paths = self._ephemerals(session, stored.get(session, []))
+            if paths:
+                owned[session] = sorted(paths)
+        return owned
+
+    def _ephemerals(self, session: int, stored: list[str]) -> set[str]:
+        """Return a session's ephemerals, given those in the tree file. A session ID of server 255
+        can have the bits that mark a TTL node, so its nodes are sought among the TTL nodes."""
         if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
             return {path for path, raw in self.specials() if raw == session}
-        return self.nodes.ephemerals(session)
+        return self.nodes.ephemerals(session, stored)
 
     def close_session(
         self, session: int, paths: list[str], zxid: int, effects: list[Effect]

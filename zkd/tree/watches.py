@@ -112,6 +112,8 @@ class WatchManager(Generic[C]):
         self._recursive: dict[int, int] = {}
         """The number of recursive watches, by the length of their paths."""
         self._data_count = 0
+        self._data_watchers = 0
+        """The number of connections that have a data watch."""
         self._crowded: set[str] = set()
         """The paths with many watchers (CROWD), the candidates for the most watched paths."""
 
@@ -161,6 +163,8 @@ class WatchManager(Generic[C]):
                 self.counted(conn, path, 1)
             if table is self._data:
                 self._data_count += 1
+                if not before:
+                    self._data_watchers += 1
 
     def _charge(self, held: _WatchedPaths, size: int) -> None:
         held.size += size
@@ -293,6 +297,8 @@ class WatchManager(Generic[C]):
         if table is self._data:
             self._data_count -= 1
             held.data.discard(path)
+            if not held.data:
+                self._data_watchers -= 1
         else:
             held.child.discard(path)
         left = len(held.data) + len(held.child)
@@ -322,6 +328,8 @@ class WatchManager(Generic[C]):
                 del table[path]
         self.count -= len(held.data) + len(held.child)
         self._data_count -= len(held.data)
+        if held.data:
+            self._data_watchers -= 1
         self.size -= held.size
 
     # ---- firing
@@ -470,8 +478,7 @@ class WatchManager(Generic[C]):
 
     def summary(self) -> tuple[int, int, int]:
         """Return the numbers of connections, paths and watches for `wchs`: data watches only."""
-        connections = sum(1 for held in self._held.values() if held.data)
-        return connections, len(self._data), self._data_count
+        return self._data_watchers, len(self._data), self._data_count
 
     def busiest(self, most: int) -> dict[str, int]:
         """Return the watch counts of the `most` most watched paths. In a large tree, paths with

@@ -352,6 +352,7 @@ def test_random_histories_agree_with_the_obvious_model(seed: int) -> None:
             size = sum(WATCH_BYTES + len(watch[2]) for watch in {watch[:3] for watch in own})
             assert manager.size_of(one) == size + LASTING_BYTES * len(lasting)
         assert manager.summary()[2] == len({one[:3] for one in model.all if one[0] == "data"})
+        assert manager.summary()[0] == len(manager.by_connection())
     for conn in "wxyz":
         manager.remove_connection(conn)
     assert manager.count == 0

@@ -146,6 +146,9 @@ class MemoryBase:
     def ephemerals(self, owner: int) -> list[str]:
         return [path for path, node in self.nodes.items() if stat_of(node[1])["owner"] == owner]
 
+    def all_ephemerals(self) -> list[tuple[int, str]]:
+        return [(owner, path) for owner in self.live for path in self.ephemerals(owner)]
+
     def sessions(self) -> dict[int, int]:
         return dict(self.live)
 

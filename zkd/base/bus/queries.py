@@ -13,8 +13,8 @@ from typing import Any, Final, Literal, NamedTuple
 Reply = dict[str, Any]
 
 Part = Literal[
-    "callers", "connections", "digests", "ensemble", "ephemerals", "metrics", "requests", "sample",
-    "scrape", "sessions", "sizes", "watches",
+    "callers", "connections", "digests", "ensemble", "ephemerals", "expiries", "metrics",
+    "requests", "sample", "scrape", "sessions", "sizes", "traffic", "watches",
 ]  # fmt: skip
 """A part of the statistics that is costly, and therefore collected only on request."""
 

@@ -42,6 +42,7 @@ class Counters:
 
     def __init__(self) -> None:
         self.packets_received = 0
+        self.packets_sent = 0
         self.bytes_received = 0
         self.bytes_sent = 0
         self.fast_reads = 0

@@ -92,8 +92,7 @@ class Parts:
         if "sessions" in asked.parts:
             answer["sessions"] = self.sessions.dump(time.monotonic(), time.time())
         if "ephemerals" in asked.parts:
-            owned = {session: sorted(tree.ephemerals(session)) for session in tree.sessions}
-            answer["ephemerals"] = {session: paths for session, paths in owned.items() if paths}
+            answer["ephemerals"] = tree.ephemerals_by_session()
         if "digests" in asked.parts:
             answer["digests"] = digests = list(self.validator.digests)
             if tree.digest_known and (not digests or digests[-1][0] < tree.zxid):

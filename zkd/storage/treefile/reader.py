@@ -319,6 +319,11 @@ class TreeReader:
         except (apsw.CorruptError, UnicodeDecodeError) as e:
             raise self._damaged("some ephemeral znodes", e) from e
 
+    def all_ephemerals(self) -> list[tuple[int, str]]:
+        """Return the owner and the path of each ephemeral."""
+        rows: list[Any] = self._execute("SELECT owner, path FROM ephemeral").fetchall()
+        return rows
+
     def ephemeral_owners(self) -> list[tuple[int, int]]:
         """Return (session, number of ephemerals) for every session that owns any."""
         sql = "SELECT owner, count(*) FROM ephemeral GROUP BY owner"

@@ -19,7 +19,11 @@ DEFAULT_TRACE_MASK: Final = 306
 
 
 class ConnectionStats(TypedDict):
-    """One client connection, as its front-end counts it. Times are in milliseconds."""
+    """One client connection, as its front-end counts it. Times are in milliseconds.
+
+    The part "connections" has all fields. "traffic" has only those up to `sent`, and "expiries"
+    only `address`, `port`, `sid` and `expires_ms`.
+    """
 
     address: str
     """Numeric address of the client."""

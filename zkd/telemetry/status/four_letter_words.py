@@ -73,11 +73,11 @@ _PARTS: Mapping[str, frozenset[Part]] = {
     "conf": frozenset({"sizes", "ensemble"}),
     "cons": frozenset({"connections"}),
     "dirs": frozenset({"sizes"}),
-    "dump": frozenset({"sessions", "ephemerals", "connections"}),
+    "dump": frozenset({"sessions", "ephemerals", "expiries"}),
     "hash": frozenset({"digests"}),
     "info": frozenset({"metrics", "sizes"}),
     "mntr": frozenset({"metrics"}),
-    "stat": frozenset({"connections"}),
+    "stat": frozenset({"traffic"}),
     "wchc": frozenset({"watches"}),
     "wchp": frozenset({"watches"}),
 }
@@ -88,7 +88,7 @@ WITHOUT_GATHERING = frozenset({"ruok", "envi"})
 def parts(word: str) -> frozenset[Part]:
     """The optional parts of the statistics that this word shows.
 
-    Of sizes (storage), connections, watches (front-ends: `watches_by_session`), metrics (all),
+    Of sizes (storage), connections, traffic, expiries, watches (front-ends), metrics (all),
     sessions, ephemerals, digests, ensemble (peer). Gather no more: they cost as much as they are
     long.
     """
@@ -144,10 +144,11 @@ def render(
 
 
 def _text(lines: Iterable[Line]) -> bytes:
-    return "".join(
-        f"{visible(line)}\n" if isinstance(line, str) else "\t".join(map(visible, line)) + "\n"
+    shown = [
+        visible(line) if isinstance(line, str) else f"{visible(line[0])}\t{visible(line[1])}"
         for line in lines
-    ).encode()
+    ]
+    return "\n".join([*shown, ""]).encode()
 
 
 def _path(path: str) -> str:
@@ -317,7 +318,8 @@ def _dump(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     yield f"Sessions with Ephemerals ({len(ephemerals)}):"
     for sid, paths in ephemerals.items():
         yield f"{hexadecimal(sid)}:"
-        yield from (("", _path(path)) for path in paths)
+        for path in paths:
+            yield "", _path(path)
     yield "Connections dump:"
     yield from _expiry_sets("Connections", list(_connection_expiries(gathered)))
 
@@ -341,7 +343,7 @@ def _expiry_sets(what: str, entries: list[tuple[int, str]]) -> Iterable[Line]:
     yield f"{what} Sets ({len(buckets)})/({len(entries)}):"
     for at_ms in sorted(buckets):
         yield f"{len(buckets[at_ms])} expire at {java_date(at_ms)}:"
-        yield from (("", entry) for entry in buckets[at_ms])
+        yield from [("", entry) for entry in buckets[at_ms]]
 
 
 def _wchs(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:

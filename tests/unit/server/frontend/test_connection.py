@@ -7,6 +7,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from tests.harness.wire import RAW_STAT
+from zkd.base.bus.queries import Reset, Statistics
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import NO_OP, Clients
 from zkd.server.frontend.grant import Grant
@@ -160,12 +161,45 @@ def test_a_client_is_found_by_its_session_until_another_has_it(front: InOneProce
 
 
 def test_packets_of_connections_that_have_ended_still_count(front: InOneProcess) -> None:
-    clients, client = Clients(), front.unconnected()
-    clients.add(client)
-    client.sent, client.admitted = 5, True
-    assert clients.packets_sent() == 5
-    clients.remove(client)
-    assert clients.packets_sent() == 5
+    client, reply = front.client(), front.frontend.queries.reply
+    client.ask(wire.AUTH, wire.auth("digest", b"ann:one"))
+    client.ask(wire.EXISTS, wire.watched("/a", 1))
+    client.request(wire.CREATE, create("/a"))
+    front.peer.work()
+    client.batch(*[(wire.GET_DATA, wire.watched("/a"))] * 3)
+    assert client.connection.sent == reply(Statistics())["packets_sent"] == 8
+    assert reply(Reset("connections"))["packets_sent"] == 8
+    client.protocol.connection_lost(None)
+    assert reply(Statistics())["packets_sent"] == 8
+    assert reply(Reset("server"))["packets_sent"] == 0
+
+
+class Unlisted(dict):
+    """A table that fails the test if anything goes through its entries."""
+
+    __iter__ = keys = values = items = lambda self: pytest.fail("the cost grows with the clients")
+
+
+def test_the_basic_statistics_visit_no_connection(front: InOneProcess, monkeypatch) -> None:
+    front.client().ask(wire.EXISTS, wire.watched("/a", 1))
+    clients, watches = front.frontend.clients, front.frontend.replica.watches
+    with monkeypatch.context() as patch:
+        for part, table in ((clients, "connections"), (clients, "sessions"), (watches, "_held")):
+            patch.setattr(part, table, Unlisted(getattr(part, table)))
+        answer = front.frontend.queries.reply(Statistics())
+    assert (answer["connection_count"], answer["watch_connections"]) == (1, 1)
+
+
+@pytest.mark.parametrize(("part", "fields"), [("traffic", 6), ("expiries", 4)])
+def test_a_short_description_agrees_with_the_full_one(front: InOneProcess, part, fields) -> None:
+    front.client().request(wire.CREATE, create("/a"))
+    (short,), (full,) = (
+        front.frontend.queries.reply(Statistics([one]))["connections"]
+        for one in (part, "connections")
+    )
+    assert len(short) == fields
+    assert short.pop("expires_ms", full["expires_ms"]) == pytest.approx(full["expires_ms"], abs=999)
+    assert short.items() <= full.items()
 
 
 def test_the_end_of_a_session_ends_its_connection_alone(front: InOneProcess) -> None:

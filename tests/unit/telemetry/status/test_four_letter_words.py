@@ -490,7 +490,7 @@ def test_the_refusal_is_apaches_line() -> None:
 
 def test_parts_name_what_grows(config: configuration.Config) -> None:
     assert four_letter_words.parts("srvr") == frozenset()
-    assert four_letter_words.parts("dump") == {"sessions", "ephemerals", "connections"}
+    assert four_letter_words.parts("dump") == {"sessions", "ephemerals", "expiries"}
 
 
 @pytest.mark.parametrize("word", sorted(four_letter_words.WORDS))

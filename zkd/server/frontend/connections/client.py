@@ -335,7 +335,7 @@ class ClientConnection:
         """Queue a reply with the last applied zxid. The caller must call `flush`."""
         context = self._context
         zxid = context.applied.zxid
-        self.sent += 1
+        self.count_sent(1)
         self.record_reply(xid, zxid, self.waited_ms)
         context.counters.reply_sizes.append(16 + len(body))
         self.out += (replies.header(len(body), xid, zxid, err and self.code_for(err)), body)
@@ -484,9 +484,14 @@ class ClientConnection:
         counters.packets_received += packets
         counters.bytes_received += size
 
+    def count_sent(self, packets: int) -> None:
+        """Add replies or events to the connection and front-end statistics."""
+        self.sent += packets
+        self._context.counters.packets_sent += packets
+
     def count_prepared(self, count: int) -> None:
         """Count replies that came from the cache. Their latency is taken to be 0."""
-        self.sent += count
+        self.count_sent(count)
         self.timed += count
         self._context.counters.fast_reads += count
 
@@ -535,8 +540,6 @@ class Clients:
         """The connections whose sessions will next be reported to the peer as alive."""
         self.unflushed: set[ClientConnection] = set()
         """The connections to flush after the present batch of transactions is applied."""
-        self._sent_before = 0
-        """The packets sent on closed connections or before `crst`, less those before `srst`."""
         self._last_number = 0
         self._subscribers: list[Callable[[ClientConnection], None]] = []
 
@@ -577,29 +580,19 @@ class Clients:
         self.sessionless.discard(client)
         self.touched.discard(client)
         self.unflushed.discard(client)
-        if client.admitted:
-            self._sent_before += client.sent
         if self.sessions.get(client.session) is client:
             del self.sessions[client.session]
         for release in self._subscribers:
             release(client)
-
-    def packets_sent(self) -> int:
-        """Return the number of replies and events since the last `srst`, on all connections."""
-        return self._sent_before + sum(client.sent for client in self.connections.values())
 
     def queue_lengths(self) -> list[int]:
         """Return the number of pending requests of each busy session in a sample of sessions."""
         sampled = islice(self.sessions.values(), SESSIONS_SAMPLED)
         return [len(client.pending) for client in sampled if client.pending]
 
-    def reset_packets_sent(self) -> None:
-        self._sent_before -= self.packets_sent()
-
     def reset_statistics(self) -> None:
-        """Reset the statistics of each connection (`crst`). `packets_sent` does not change."""
+        """Reset the statistics of each connection (`crst`), but not the front-end's totals."""
         for client in self.connections.values():
-            self._sent_before += client.sent
             client.reset_statistics()
 
     def end_session(self, session: int) -> None:

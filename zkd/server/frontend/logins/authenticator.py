@@ -225,7 +225,7 @@ class Authenticator:
         """Reply to a login, and resume the requests that have arrived meanwhile."""
         if client.state != states.HELD:
             return
-        client.sent += 1
+        client.count_sent(1)
         client.out += (replies.header(len(body), xid, 0, 0), body)
         self._resume(client)
         client.flush()

@@ -152,7 +152,7 @@ class LongReads:
         """Queue the read's reply ahead of the watch events that fired while the read ran."""
         client = read.client
         size = 16 + len(body) + read.streamed_bytes
-        client.sent += 1
+        client.count_sent(1)
         client.record_reply(read.xid, read.zxid, (monotonic() - read.began) * 1000)
         self._counters.reply_sizes.append(size)
         if not read.is_stream:  # a stream charges each of its operations

@@ -148,7 +148,7 @@ class Replica:
             for client in watchers:
                 if acl is None or self.may_hear(client, acl, node_path):
                     client.out.append(packet)
-                    client.sent += 1
+                    client.count_sent(1)
                     self.events += 1
                     self.event_bytes += len(packet)
                     self._clients.unflushed.add(client)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -28,11 +27,11 @@ from zkd.base.bus.queries import (
 from zkd.base.jute.names import OP_METRICS, WRITE_OPS
 from zkd.base.jute.protocol import Op
 from zkd.server.child import Child
-from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.reporting import connection_stats
 from zkd.server.frontend.reporting.console import ConsoleQueries
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.writing.from_peer import FromPeer
@@ -115,7 +114,6 @@ class QueryHandler:
         elif order.scope == "server":
             self._request_metrics.reset()
             self._replica.event_bytes = 0
-            self._clients.reset_packets_sent()
             self._metrics.registry.reset()
 
     def _set_trace_mask(self, order: SetTraceMask) -> None:
@@ -133,7 +131,7 @@ class QueryHandler:
     def _collect(self, asked: Statistics) -> Reply:
         """Return the statistics of this front-end (answers.FrontEnd)."""
         parts = asked.parts
-        # These three replace the whole answer: the basic figures cost time for each connection.
+        # These three are asked for often, and replace the whole answer.
         if "sample" in parts:
             return self._sample()
         if "callers" in parts:
@@ -144,8 +142,9 @@ class QueryHandler:
         if "scrape" in parts:
             return {"name": self._child.name, "pid": os.getpid(), "metrics": self._dump_metrics()}
         answer = self._basic()
-        if "connections" in parts:
-            answer["connections"] = list(map(_connection, self._clients.connections.values()))
+        for part, describe in connection_stats.BY_PART.items():
+            if part in parts:
+                answer["connections"] = describe(self._clients.connections.values())
         if "watches" in parts:
             watched = self._replica.watches.by_connection().items()
             answer["watches_by_session"] = {
@@ -169,7 +168,7 @@ class QueryHandler:
             "name": self._child.name,
             "pid": os.getpid(),
             "packets_received": self._reporters.counters.packets_received,
-            "packets_sent": self._clients.packets_sent(),
+            "packets_sent": self._reporters.counters.packets_sent,
             "connection_count": len(self._clients.connections),
             "outstanding": self._to_peer.in_flight,
             "latency_count": count,
@@ -189,7 +188,7 @@ class QueryHandler:
         }
 
     def _sample(self) -> dict[str, Any]:
-        """Return the numbers for the console's charts, without iterating over the connections."""
+        """Return the numbers for the console's charts."""
         self._request_metrics.count()
         seconds = self._metrics.registry.histogram_set("zkd_request_seconds").values
         return {
@@ -243,7 +242,7 @@ class QueryHandler:
             self._replica,
         )
         registry.counter("packets_received").value = counters.packets_received
-        registry.counter("packets_sent").value = self._clients.packets_sent()
+        registry.counter("packets_sent").value = counters.packets_sent
         registry.counter("large_requests_rejected").value = self._writes.large.rejected
         registry.counter("bytes_received_count").value = counters.bytes_received
         registry.counter("response_bytes").value = counters.bytes_sent - replica.event_bytes
@@ -263,29 +262,3 @@ class QueryHandler:
             for name, histogram in seconds.items()
         ]
         return dump | merge([*both, *sums])
-
-
-def _connection(client: ClientConnection) -> dict[str, Any]:
-    now_mono, now = time.monotonic(), time.time()
-    return {
-        "address": client.address[0],
-        "port": client.address[1],
-        "interest": 1 if client.transport.is_reading() and client.state != states.WORD else 0,
-        "queued": len(client.pending),
-        "recved": client.received,
-        "sent": client.sent,
-        "sid": client.session,
-        "secure": client.secure,
-        "lop": replies.LAST_OPERATIONS.get(client.last_op, "NA"),
-        "established_ms": int(client.established * 1000),
-        "timeout_ms": client.timeout_ms,
-        "lcxid": client.last_xid,
-        "lzxid": client.last_zxid,
-        "lresp_ms": int((now - (now_mono - client.heard_at)) * 1000),
-        "llat": round(client.last_latency),
-        "minlat": round(max(client.latency_min, 0)),
-        "avglat": round(client.latency_sum / max(client.timed, 1)),
-        "maxlat": round(client.latency_max),
-        "expires_ms": int((now - (now_mono - client.heard_at)) * 1000)
-        + (client.timeout_ms or 10000),
-    }

@@ -219,7 +219,8 @@ class RequestMetrics:
         """Count packets and bytes from 0 again."""
         self.count()
         counters = self._counters
-        counters.packets_received = self._seen = counters.bytes_received = counters.bytes_sent = 0
+        counters.packets_received = self._seen = counters.bytes_received = 0
+        counters.packets_sent = counters.bytes_sent = 0
         self._begin_tick()
 
     def _new_reads(self) -> dict[int, int]:

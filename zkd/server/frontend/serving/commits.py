@@ -230,7 +230,7 @@ class Commits:
             # As Apache ZooKeeper: no reply. A copy that was sent again may still be executed.
             client.close("session moved to another server")
             return
-        client.sent += 1
+        client.count_sent(1)
         if op == messages.CLIENT_SESSION:
             self._handshakes.respond(client, client.timeout_ms, client.session, client.password)
             self._pipeline.run_deferred(client)

@@ -209,7 +209,7 @@ class Handshakes:
         """Give a connection its session, and queue the ConnectResponse. `created_with_ms` is the
         timeout with which an ensemble created the session, or 0 if the session needs no lease."""
         arrived = client.pop_forwarded().arrived
-        client.sent += 1
+        client.count_sent(1)
         client.record_reply(0, self._applied.zxid, (monotonic() - arrived) * 1000)
         client.session, client.timeout_ms, client.password = session, timeout_ms, password
         client.last_op = Op.CREATE_SESSION

@@ -140,5 +140,5 @@ class Words:
 def _send(client: ClientConnection, text: bytes) -> None:
     if not client.transport.is_closing():
         client.send(text)
-        client.sent += -(-len(text) // PACKET_BYTES)
+        client.count_sent(-(-len(text) // PACKET_BYTES))
         client.close("four-letter word answered")
