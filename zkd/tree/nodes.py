@@ -294,14 +294,18 @@ class NodeStore:
 
     # ---- by owner
 
-    def ephemerals(self, session: int, stored: list[str]) -> set[str]:
-        """Return the paths of a session's ephemerals, given those that the tree file has."""
-        own = self._nodes
-        paths = set(self._ephemerals.get(session, ()))
+    def ephemerals(self, session: int, stored: list[str]) -> list[str]:
+        """Return the sorted paths of a session's ephemerals, given those that the tree file has."""
+        own, recent = self._nodes, self._ephemerals.get(session)
+        paths: list[str] = []
         for path in stored:
-            node = own.get(path)
-            if node is None or (node.stat and owner(node.stat) == session):
-                paths.add(path)
+            if recent is None or path not in recent:
+                node = own.get(path)
+                if node is None or (node.stat and owner(node.stat) == session):
+                    paths.append(path)
+        if recent is not None:
+            paths.extend(recent)
+        paths.sort()  # they are mostly in order, which a set would lose
         return paths
 
     def specials(self) -> list[tuple[str, int]]:

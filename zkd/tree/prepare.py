@@ -164,9 +164,8 @@ class Preparer:
         """Prepare a closeSession. It lists the deleted ephemerals unless the list is too long."""
         state = self.state
         effects: list[Effect] = []
-        owned = state.ephemerals(session)
-        self._grows(len(owned))
-        paths = sorted(owned)
+        paths = state.ephemerals(session)
+        self._grows(len(paths))
         record = int_(len(paths)) + b"".join(map(string, paths))
         state.close_session(session, paths, zxid, effects)
         state.reached(zxid)

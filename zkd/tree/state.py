@@ -369,20 +369,28 @@ class TreeState:
         effects: list[Effect],
     ) -> None:
         """Delete an existing node and append the effects. Only in a replay may it have children."""
-        prefix = self._delete(path, node, parent_path, parent, zxid, effects)
+        deleted = (fx.DELETED, path, owner(node.stat))
+        prefix = self._remove(path, node, zxid)
+        add_child_change(
+            effects, deleted, parent_path, self._lose_children(parent_path, parent, 1, zxid)
+        )
         if prefix is not None:
             self._publish_usage(prefix, zxid, effects)
 
-    def _delete(
-        self,
-        path: str,
-        node: PNode,
-        parent_path: str,
-        parent: PNode,
-        zxid: int,
-        effects: list[Effect],
-    ) -> str | None:
-        """Delete a node; return the subtree whose zookeeper_stats needs an update, or None."""
+    def _lose_children(self, path: str, parent: PNode, count: int, zxid: int) -> bytes:
+        """Update and return the stat of a parent, `count` of whose children have been removed."""
+        stat = parent.stat
+        children: int = read_i32_be(stat, NUM_CHILDREN)
+        pzxid: int = read_i64_be(stat, PZXID)
+        if zxid > pzxid:
+            pzxid = zxid
+        stat = with_children(stat, read_i32_be(stat, CVERSION), children - count, pzxid)
+        self._set_parent_stat(path, parent, stat, zxid)
+        return stat
+
+    def _remove(self, path: str, node: PNode, zxid: int) -> str | None:
+        """Delete a node, but leave its parent and the effects to the caller. Return the subtree
+        whose zookeeper_stats needs an update, or None."""
         self.nodes.save(path, node)
         old = node.stat
         raw_owner = owner(old)
@@ -390,21 +398,12 @@ class TreeState:
         self._overhead -= overhead_of(path, node.acl)
         node.stat, node.acl = b"", None
         self.nodes.touch(path, node, zxid)
-
-        pstat = parent.stat
-        children: int = read_i32_be(pstat, NUM_CHILDREN)
-        pzxid: int = read_i64_be(pstat, PZXID)
-        if zxid > pzxid:
-            pzxid = zxid
-        pstat = with_children(pstat, read_i32_be(pstat, CVERSION), children - 1, pzxid)
-        self._set_parent_stat(parent_path, parent, pstat, zxid)
         self.digest = wrapped(self.digest - node.digest)
 
         self.node_count -= 1
         self.data_bytes -= len(path) + size
         if self._tenant_paths:
             self.tenants.charge(path, -1, -size)
-        add_child_change(effects, (fx.DELETED, path, raw_owner), parent_path, pstat)
         if raw_owner:
             owner_kind = kind(raw_owner, self.settings)
             self.ephemerals_deleted += owner_kind == NORMAL
@@ -434,8 +433,8 @@ class TreeState:
         self.sessions[session] = timeout_ms
         effects.append((fx.SESSION, session, timeout_ms))
 
-    def ephemerals(self, session: int) -> set[str]:
-        """Return the paths of a session's ephemerals."""
+    def ephemerals(self, session: int) -> list[str]:
+        """Return the sorted paths of a session's ephemerals."""
         return self._ephemerals(session, self.nodes.base.ephemerals(session))
 
     def ephemerals_by_session(self) -> dict[int, list[str]]:
@@ -447,46 +446,76 @@ class TreeState:
         for session in self.sessions:
             paths = self._ephemerals(session, stored.get(session, []))
             if paths:
-                owned[session] = sorted(paths)
+                owned[session] = paths
         return owned
 
-    def _ephemerals(self, session: int, stored: list[str]) -> set[str]:
+    def _ephemerals(self, session: int, stored: list[str]) -> list[str]:
         """Return a session's ephemerals, given those in the tree file. A session ID of server 255
         can have the bits that mark a TTL node, so its nodes are sought among the TTL nodes."""
         if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
-            return {path for path, raw in self.specials() if raw == session}
+            return sorted([path for path, raw in self.specials() if raw == session])
         return self.nodes.ephemerals(session, stored)
 
     def close_session(
         self, session: int, paths: list[str], zxid: int, effects: list[Effect]
     ) -> None:
-        """Remove a session and its ephemerals: first those in `paths`, in order, then any others.
+        """Remove a session and its ephemerals, which are at `paths`, in that order.
 
         If a node is missing or (after a fuzzy snapshot) has children, only its parent's pzxid
         advances. A node that is unreadable on disk stays until the session is closed again.
         """
         self.lost_sessions.discard(session)
         usage: dict[str, None] = {}
-        for path in [*paths, *sorted(self.ephemerals(session).difference(paths))]:
-            parent_path = self.parent_path(path)
-            try:
-                parent = self.get(parent_path)
-                node = self.get(path)
-            except ClientRefusal:  # the base has reported it
-                self.lost_sessions.add(session)
-                continue
-            if "/" not in path or parent is None:
-                continue
-            if node is None or num_children(node.stat):
-                self.raise_pzxid(parent_path, parent, zxid, effects)
-                continue
-            prefix = self._delete(path, node, parent_path, parent, zxid, effects)
-            if prefix is not None:
-                usage[prefix] = None
+        start = 0
+        while start < len(paths):
+            parent_path, end = self.parent_path(paths[start]), start + 1
+            while end < len(paths) and self.parent_path(paths[end]) == parent_path:
+                end += 1
+            self._remove_siblings(session, parent_path, paths[start:end], zxid, effects, usage)
+            start = end
         self.sessions.pop(session, None)
         effects.append((fx.CLOSED, session, self.digest if self.digest_known else 0))
         for prefix in usage:
             self._publish_usage(prefix, zxid, effects)
+
+    def _remove_siblings(
+        self,
+        session: int,
+        parent_path: str,
+        paths: list[str],
+        zxid: int,
+        effects: list[Effect],
+        usage: dict[str, None],
+    ) -> None:
+        """Delete some children of one parent for a closing session, and change the parent once.
+        `usage` gets the subtrees whose zookeeper_stats need an update."""
+        try:
+            parent = self.get(parent_path)
+        except ClientRefusal:  # the base has reported it
+            self.lost_sessions.add(session)
+            return
+        removed, is_skipped = 0, False
+        for path in paths:
+            try:
+                node = self.get(path)
+            except ClientRefusal:
+                self.lost_sessions.add(session)
+                continue
+            if "/" not in path or parent is None:
+                continue
+            if node is None or path == ROOT or num_children(node.stat):
+                is_skipped = True
+                continue
+            effects.append((fx.DELETED, path, owner(node.stat)))
+            removed += 1
+            prefix = self._remove(path, node, zxid)
+            if prefix is not None:
+                usage[prefix] = None
+        if parent is not None and removed:
+            stat = self._lose_children(parent_path, parent, removed, zxid)
+            effects.append((fx.STAT, parent_path, stat))
+        elif parent is not None and is_skipped:
+            self.raise_pzxid(parent_path, parent, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
         """Return the closed sessions with a once unreadable ephemeral that can now be deleted."""
@@ -524,10 +553,7 @@ def replay(state: TreeState, body: bytes) -> Applied:
     elif op == Op.CREATE_SESSION:
         state.create_session(txn.session, reader.int_(), txn.effects)
     elif op == Op.CLOSE_SESSION:
-        paths = reader.vector(Reader.string) if has_paths(body) else None
-        state.close_session(
-            txn.session, [path for path in paths or () if path], txn.zxid, txn.effects
-        )
+        _replay_close_session(state, reader, txn, has_paths(body))
     elif op == Op.RECONFIG:
         _replay_set_data(state, reader, txn)
     elif op == Op.SET_ACL:
@@ -538,6 +564,17 @@ def replay(state: TreeState, body: bytes) -> Applied:
         _replay_operation(state, op, reader, txn)
     txn.digest = read_digest(reader)
     return txn
+
+
+def _replay_close_session(state: TreeState, reader: Reader, txn: Applied, has_list: bool) -> None:
+    """Delete the znodes that the transaction lists, in order, and then any other ephemerals."""
+    listed = reader.vector(Reader.string) if has_list else None
+    paths = [path for path in listed or () if path]
+    owned = state.ephemerals(txn.session)
+    if owned != paths:
+        known = set(paths)
+        paths += [path for path in owned if path not in known]
+    state.close_session(txn.session, paths, txn.zxid, txn.effects)
 
 
 def _replay_operation(state: TreeState, op: int, reader: Reader, txn: Applied) -> int:

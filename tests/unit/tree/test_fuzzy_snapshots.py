@@ -132,7 +132,7 @@ def assert_peer_has(peer: TreeState, truth: MemoryBase) -> None:
     assert (peer.digest, peer.sessions) == (truth.digest, truth.live)
     assert sorted(peer.specials()) == sorted(truth.specials())
     for session in SESSIONS:
-        assert peer.ephemerals(session) == set(truth.ephemerals(session))
+        assert peer.ephemerals(session) == sorted(truth.ephemerals(session))
 
 
 def assert_view_has(view: TreeView, truth: MemoryBase) -> None:

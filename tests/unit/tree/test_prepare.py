@@ -211,8 +211,8 @@ def test_ephemerals_belong_to_their_session() -> None:
     assert record_of(body).ephemeral is True
     assert stat_of(effects[0][2])["owner"] == SESSION
     server.create("/s", flags=3, session=OTHER)
-    assert server.state.ephemerals(SESSION) == {"/e"}
-    assert server.state.ephemerals(OTHER) == {"/s0000000001"}
+    assert server.state.ephemerals(SESSION) == ["/e"]
+    assert server.state.ephemerals(OTHER) == ["/s0000000001"]
 
 
 # ---- delete

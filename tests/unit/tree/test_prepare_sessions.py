@@ -79,7 +79,25 @@ def test_createsession_and_closesession() -> None:
     assert server.stat("/p")["pzxid"] == server.zxid
     assert server.stat("/p")["cversion"] == 1
     assert server.state.sessions == {}
-    assert server.state.ephemerals(OTHER) == {"/other"}
+    assert server.state.ephemerals(OTHER) == ["/other"]
+
+
+@pytest.mark.parametrize("cache_bytes", [0, 1 << 20])
+def test_closesession_changes_a_parent_once_for_each_run_of_children(cache_bytes: int) -> None:
+    server = Server(cache_bytes=cache_bytes)
+    for path in ("/p", "/p/c"):
+        server.create(path)
+    for path in ("/p/d", "/p/c/x", "/p/b"):
+        server.create(path, flags=1)
+    server.state.nodes.rebase(base_of(server))
+    for path in ("/p/e", "/p/a"):
+        server.create(path, flags=1)
+    _, _, effects, _ = server.ask(Op.CLOSE_SESSION, b"")
+    assert [effect[fx.PATH] for effect in effects[:-1]] == [
+        "/p/a", "/p/b", "/p", "/p/c/x", "/p/c", "/p/d", "/p/e", "/p",
+    ]  # fmt: skip
+    assert [server.stat(path)["children"] for path in ("/p", "/p/c")] == [1, 0]
+    assert server.state.digest == base_of(server).digest
 
 
 def test_closesession_too_large_for_the_wire_is_a_header_alone() -> None:

@@ -123,7 +123,7 @@ def same(state: TreeState, base: MemoryBase, digests: bool) -> None:
     assert state.sessions == base.live
     assert not digests or state.digest == base.digest
     for session in SESSIONS:
-        assert state.ephemerals(session) == set(base.ephemerals(session))
+        assert state.ephemerals(session) == sorted(base.ephemerals(session))
     owned = {session: sorted(base.ephemerals(session)) for session in state.sessions}
     assert state.ephemerals_by_session() == {one: paths for one, paths in owned.items() if paths}
     assert sorted(state.specials()) == sorted(base.specials())

@@ -254,10 +254,10 @@ def test_rebase_forgets_what_base_holds_and_no_more() -> None:
         server.create(f"/later{number}", flags=1 if number < 2 else 0)
     server.state.nodes.rebase(base)
     assert "/later0" in server.state.nodes.changed()
-    assert server.state.ephemerals(SESSION) == {"/early", "/later0", "/later1"}
+    assert server.state.ephemerals(SESSION) == ["/early", "/later0", "/later1"]
     assert server.state.specials() == [("/t", stat_of(base.nodes["/t"][1])["owner"])]
     server.delete("/early")
-    assert server.state.ephemerals(SESSION) == {"/later0", "/later1"}
+    assert server.state.ephemerals(SESSION) == ["/later0", "/later1"]
     final = grown(server)
     server.state.nodes.rebase(final)
     while server.state.nodes.release():
@@ -265,7 +265,7 @@ def test_rebase_forgets_what_base_holds_and_no_more() -> None:
     assert server.state.nodes.changed() == {}
     assert server.state.nodes.pinned_bytes == 0
     assert server.state.get("/early") is None
-    assert server.state.ephemerals(SESSION) == {"/later0", "/later1"}
+    assert server.state.ephemerals(SESSION) == ["/later0", "/later1"]
 
 
 def test_a_huge_backlog_is_forgotten_in_turns() -> None:
@@ -289,8 +289,8 @@ def test_an_ephemeral_replaced_by_anothers_is_no_longer_its_first_owners() -> No
     server.state.nodes.rebase(grown(server))
     server.delete("/e")
     server.create("/e", flags=1, session=OTHER)
-    assert server.state.ephemerals(SESSION) == set()
-    assert server.state.ephemerals(OTHER) == {"/e"}
+    assert server.state.ephemerals(SESSION) == []
+    assert server.state.ephemerals(OTHER) == ["/e"]
 
 
 # ---- replay

@@ -167,7 +167,8 @@ def test_packets_of_connections_that_have_ended_still_count(front: InOneProcess)
     client.request(wire.CREATE, create("/a"))
     front.peer.work()
     client.batch(*[(wire.GET_DATA, wire.watched("/a"))] * 3)
-    assert client.connection.sent == reply(Statistics())["packets_sent"] == 8
+    front.until(lambda: client.connection.sent == 8)
+    assert reply(Statistics())["packets_sent"] == 8
     assert reply(Reset("connections"))["packets_sent"] == 8
     client.protocol.connection_lost(None)
     assert reply(Statistics())["packets_sent"] == 8
