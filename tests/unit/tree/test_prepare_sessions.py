@@ -85,6 +85,7 @@ def test_createsession_and_closesession() -> None:
 @pytest.mark.parametrize("cache_bytes", [0, 1 << 20])
 def test_closesession_changes_a_parent_once_for_each_run_of_children(cache_bytes: int) -> None:
     server = Server(cache_bytes=cache_bytes)
+    server.ask(Op.CREATE_SESSION, int_(30_000))
     for path in ("/p", "/p/c"):
         server.create(path)
     for path in ("/p/d", "/p/c/x", "/p/b"):
@@ -92,12 +93,24 @@ def test_closesession_changes_a_parent_once_for_each_run_of_children(cache_bytes
     server.state.nodes.rebase(base_of(server))
     for path in ("/p/e", "/p/a"):
         server.create(path, flags=1)
+    assert server.state.ephemerals_by_session() == {
+        SESSION: ["/p/a", "/p/b", "/p/c/x", "/p/d", "/p/e"]
+    }
     _, _, effects, _ = server.ask(Op.CLOSE_SESSION, b"")
     assert [effect[fx.PATH] for effect in effects[:-1]] == [
         "/p/a", "/p/b", "/p", "/p/c/x", "/p/c", "/p/d", "/p/e", "/p",
     ]  # fmt: skip
     assert [server.stat(path)["children"] for path in ("/p", "/p/c")] == [1, 0]
     assert server.state.digest == base_of(server).digest
+
+
+def test_a_replayed_closesession_without_its_ephemeral_advances_the_pzxid() -> None:
+    leader, replica = Server(), Server()
+    for server in (leader, replica):
+        server.create("/p")
+    leader.create("/p/e", flags=1)
+    replica.state.process(leader.ask(Op.CLOSE_SESSION, b"")[1])
+    assert (replica.stat("/p")["pzxid"], replica.stat("/p")["children"]) == (leader.zxid, 0)
 
 
 def test_closesession_too_large_for_the_wire_is_a_header_alone() -> None:

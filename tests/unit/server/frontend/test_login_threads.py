@@ -100,9 +100,10 @@ def test_a_client_gets_one_login_for_each_iteration_of_the_loop(front):
 
 
 def test_a_client_that_has_left_gets_no_identity(front):
-    client = front.client()
+    client, errors = front.client(), []
+    front.loop.set_exception_handler(lambda loop, error: errors.append(error))
     client.batch(LOGIN)
     client.protocol.connection_lost(None)
     front.iterate()
     assert [scheme for scheme, _ in client.connection.identities] == ["ip"]
-    assert not front.frontend.logins.waits(client.connection)
+    assert (front.frontend.logins.waits(client.connection), errors) == (False, [])
