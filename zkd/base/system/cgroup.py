@@ -10,6 +10,7 @@ import os
 import re
 from dataclasses import dataclass
 from functools import cache
+from io import FileIO
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -19,6 +20,7 @@ UNLIMITED: Final = 1 << 62
 USED_V1: Final = ("total_rss", "total_shmem")
 USED_V2: Final = ("anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable")
 """The lines of memory.stat that the kernel cannot free without swap."""
+_LIMIT_ABOVE_V1: Final = r"hierarchical_memory_limit (\d+)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,8 +100,8 @@ class ControlGroup:
         texts = [kernel_text(folder / name).strip() for name in names]
         limits = [int(text) for text in texts if text.isdecimal()]
         if self._is_v1:
-            stat = _numbers(folder / "memory.stat")
-            limits.append(stat.get("hierarchical_memory_limit", UNLIMITED))
+            above = re.search(_LIMIT_ABOVE_V1, kernel_text(folder / "memory.stat"))
+            limits.append(int(above[1]) if above else UNLIMITED)
         return min((limit for limit in limits if limit < UNLIMITED), default=None)
 
     def _used(self, folder: Path) -> int | None:
@@ -164,6 +166,7 @@ def _numbers(path: Path) -> dict[str, int]:
 def kernel_text(path: Path) -> str:
     """Return the text of a file of the kernel, or an empty text if it cannot be read."""
     try:
-        return path.read_text(errors="surrogateescape")
+        with FileIO(path) as file:  # a text file takes longer to open than this takes to read
+            return os.fsdecode(file.readall())
     except OSError:
         return ""

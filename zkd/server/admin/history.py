@@ -120,7 +120,10 @@ class Recorder:
         """Id, generation and losses of the log when the last work was done."""
         self._launches_seen: Iterable[int] | None = None
         self._recorded = 0
+        self._weighed, self._row_bytes = (0, 0), 0
+        """The range of zxids that was last weighed, and the mean size of its transactions."""
         self._recorded_at = self._busy_until = -math.inf
+        self._reuses_blocks = False
         self._gap_at = 0.0
         """The monotonic time from which the next gap is logged."""
         self._damage: set[int] = set()
@@ -186,7 +189,8 @@ class Recorder:
 
     def _rest(self, pause_s: float) -> bool:
         """Wait for the next look at the log. Return False if the thread has to end."""
-        if not self.is_busy():
+        if self._reuses_blocks and not self.is_busy():
+            self._reuses_blocks = False
             keep_no_large_blocks()
         return not self._ending.wait(pause_s)
 
@@ -202,6 +206,8 @@ class Recorder:
             return True
         if settled == self._recorded:
             return False
+        if self._weighed == (self._recorded, settled):  # an idle server does not open the log
+            return self._is_weighed_much()
         with self.shared_log.reader() as log:
             meta = log.meta()
             if (meta.id, meta.generation, meta.losses) != self._log_identity:
@@ -211,12 +217,17 @@ class Recorder:
     def _is_much(self, log: LogReader, settled: int) -> bool:
         """Return whether the unrecorded transactions fill a segment, have many callers, or would
         delay the purge of the log."""
-        rows = count_between(self._recorded, settled)
+        self._row_bytes = log.row_bytes(self._recorded, settled)
+        self._weighed = self._recorded, settled
+        return self._is_weighed_much()
+
+    def _is_weighed_much(self) -> bool:
+        rows = count_between(*self._weighed)
         if rows > self._config.log_retain // 2 or self.callers.needs_segment():
             return True
         free = shutil.disk_usage(self._config.data_log_dir).free
         share = max(EARLY_BYTES_MIN, free // EARLY_SHARE)
-        return rows * log.row_bytes(self._recorded, settled) >= min(SEGMENT_BYTES // 2, share)
+        return rows * self._row_bytes >= min(SEGMENT_BYTES // 2, share)
 
     def _work(self, settled: int) -> None:
         """Record what is due. At intervals take a snapshot if needed, and remove old files."""
@@ -256,6 +267,7 @@ class Recorder:
         now = time.monotonic()
         if now < self._recorded_at + BUSY_S:
             self._busy_until = now + BUSY_S
+        self._reuses_blocks = True
         reuse_large_blocks(2 * SEGMENT_BYTES)
         self._segment_at, self._recorded_at = math.inf, now
         timeline.callers = self.callers.known()

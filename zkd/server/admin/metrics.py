@@ -290,7 +290,8 @@ class MemoryWatch:
             self._log.info("memory.enough")
 
     def _look_at_swap(self) -> None:
-        swapped = self._swap_bytes() or 0
+        has_no_swap = kernel_text(self._proc / "swaps").count("\n") == 1  # only the heading
+        swapped = 0 if has_no_swap else self._swap_bytes() or 0
         if swapped >= self._swap_warning:
             self._swap_warning = 2 * swapped
             mend = "free memory on this machine, or set MemorySwapMax=0 in the systemd unit"

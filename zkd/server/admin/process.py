@@ -48,7 +48,7 @@ from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.server.admin.traces import TraceRunner
-from zkd.server.child import ALIVE_INTERVAL_S, TRIM_INTERVAL_S, Child
+from zkd.server.child import ALIVE_INTERVAL_S, TRIM_INTERVAL_S, Child, collect_cycles
 from zkd.telemetry import logs
 from zkd.telemetry.logs.event_file import EventFileWriter
 from zkd.telemetry.status.health import lag
@@ -190,6 +190,7 @@ class Admin:
                 self.views,
             )
             self.web = WebServer(self.site, self.child.admin_listeners)
+            collect_cycles()  # later collections skip the modules, which takes most of their time
             self.web.start()
 
     def _drain(self) -> None:

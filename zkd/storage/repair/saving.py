@@ -20,6 +20,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replace_bytes, replacing, sync_file, sync_folder
+from zkd.base.system.folder_watch import FolderWatch
 from zkd.storage import database, identity
 from zkd.storage.errors import FilesLost
 from zkd.storage.files import SAVED, SMALL_FILES, WAL_SUFFIXES, DirectoryLock, database_files
@@ -49,6 +50,7 @@ class OpenFiles:
         self._volumes = {folder: folder.stat().st_dev for folder in (data_dir, log_dir)}
         self._small: dict[Path, bytes] = {}
         """The contents of myid and the other small files, to rewrite them if removed."""
+        self._small_watch = FolderWatch()
         self._saved: set[Path] = set()
         """The removed or moved database files that have already been rewritten."""
         self.watch(tree)
@@ -71,6 +73,8 @@ class OpenFiles:
 
     def remember_small_files(self) -> None:
         """Cache the contents of SMALL_FILES, such as myid, so that `save` can recreate them."""
+        if not self._small_watch.has_changed(self._folders.data):
+            return
         for path in (self._folders.data / name for name in SMALL_FILES):
             if path not in self._small or path.suffix in (".json", ".key"):  # these can change
                 with suppress(OSError):  # not created yet, or not readable by this user
