@@ -14,6 +14,7 @@ import gc
 import json
 import mmap
 import pickle
+import select
 import socket
 import time
 from collections.abc import Callable
@@ -132,6 +133,8 @@ class Child:
     _bus: Bus | None = None
 
     def __post_init__(self) -> None:
+        self._orders = select.poll()
+        self._orders.register(self.control, select.POLLIN)
         imports = Imports(self._report, self.hung_plugins)
         self.plugins = RunningPlugins(
             self.config, self._report, is_restart=self.served, imports=imports
@@ -190,6 +193,10 @@ class Child:
                 serves, text = about()
                 self.say(alive=True, serves=serves, about=text)
 
+    def alive_at(self) -> float:
+        """Return the monotonic time at which `alive` has the next heartbeat to send."""
+        return self._last_alive + ALIVE_INTERVAL_S
+
     def _trim(self, now: float) -> None:
         """Return the heap's free pages if that is due. While large writes flow, keep FREED_HEAP for
         the next values, because the kernel would have to clear each page again."""
@@ -222,7 +229,7 @@ class Child:
 
     def read_control(self) -> None:
         """Handle the waiting messages from the supervisor. Raises SupervisorGone."""
-        while True:
+        while self._orders.poll(0):  # several times cheaper than a read that finds nothing
             try:
                 packet, descriptors, _, _ = socket.recv_fds(self.control, 65536, DESCRIPTORS_MAX)
             except BlockingIOError:

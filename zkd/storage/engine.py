@@ -117,6 +117,8 @@ class Engine:
         """The size of all transactions appended so far."""
         self._measure_at, self._measure_bytes = 0.0, 0
         """The time and the value of `appended_bytes` at which the volumes are measured again."""
+        self._measured: tuple[object, ...] = ()
+        """The `_space_inputs` of the last measurement."""
         try:
             with explained(self.log_dir, "run `zkd check` to find the damaged file"):
                 self._open_with_room(progress)
@@ -552,8 +554,8 @@ class Engine:
 
     def work(self, budget_s: float, *, quiet: bool = True) -> bool:
         """Update the tree file, checkpoint and purge the log for about `budget_s` seconds; call
-        this at least four times a second. `quiet` means that no write is waiting, so optional work
-        may run. Returns True if more work is ready. Raises LogFailed."""
+        this after changes and at `work_at`. `quiet` means that no write is waiting, so optional
+        work may run. Returns True if more work is ready. Raises LogFailed."""
         self._require_alive()
         deadline = time.monotonic() + budget_s
         try:
@@ -583,12 +585,37 @@ class Engine:
                 return False
             raise failure from e
 
+    def work_at(self) -> float:
+        """After a quiet `work` that has left nothing ready, return the monotonic time at which it
+        has more to do. The time is in the past while a task is in progress."""
+        return min(self._measure_at, self._task_at())
+
+    def _task_at(self) -> float:
+        due = min(self.tree.work_at(), self.keeper.work_at(self.tree.synced))
+        return min(due, self._replay_at) if self._replay_at else due
+
+    def stays_idle(self, now: float) -> bool:
+        """At `work_at`, return whether `work` is needless: no task is due, and a measurement would
+        find what the last one has. This takes a fraction of the time of that measurement."""
+        if now >= self._task_at() or self._measured != self._space_inputs():
+            return False
+        if not self.space.confirm(now):
+            return False
+        self._measure_at = self.space.measure_at
+        return True
+
+    def _space_inputs(self) -> tuple[object, ...]:
+        """Return values that change whenever the engine changes its files or its need for space."""
+        tree, keeper = self.tree, self.keeper
+        files = tree.version, tree.taken, tree.synced, self.durable, keeper.rows, keeper.checkpoints
+        return files, self.learners_need_above, self.full, self.settings
+
     def _measure(self) -> None:
         space = self.space
         space.is_log_needed = self.learners_need_above != MAX_ZXID
         space.appended, space.is_waiting = self.appended_bytes, self.full
         space.measure(self.keeper, self.tree)
-        self._measure_at = space.measure_at
+        self._measure_at, self._measured = space.measure_at, self._space_inputs()
         self._measure_bytes = self.appended_bytes + space.measure_bytes
         self.is_behind = space.is_behind
         if space.is_behind or space.is_short:

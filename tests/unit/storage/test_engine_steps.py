@@ -27,6 +27,7 @@ from zkd.storage import database, formats, session_key
 from zkd.storage.engine import Engine
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import END_SESSIONS_NAME, DirectoryLock, tree_path
+from zkd.storage.space.manager import MEASURE_S, UNCHANGED_S
 from zkd.storage.space.survey import ArchiveSizes
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import read_meta
@@ -843,3 +844,63 @@ def test_a_close_survives_a_full_disk_and_keeps_the_wals_after_another_error(ser
         assert action == "full"
     assert ("IOError" in engine.dead) is database.has_wal(engine.log.path) is (action == "eio")
     assert server.open().replayed == 1
+
+
+# ---- an idle engine
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_work_does_nothing_before_the_time_that_the_engine_has_named(server, seed):
+    """So a loop that sleeps until `work_at` flushes, checkpoints and purges as soon as one that
+    polls."""
+    chance = random.Random(seed)
+    engine = server.open(flush_interval_s=1.0, flush_count=10_000, log_retain=100)
+    tree, keeper = engine.tree, engine.keeper
+
+    def state():
+        return tree.version, tree.synced, tree.busy, keeper.rows, keeper.checkpoints, keeper.busy
+
+    slept = 0
+    for _ in range(3):
+        server.write(chance.choice((1, 40, 2500)), chance.choice((0, 300)))
+        while engine.work(0.001):
+            pass
+        for _ in range(150):
+            due, before = engine.work_at(), state()
+            wait([job for job in (tree._job, keeper._job) if job])
+            server.now += 0.02
+            sleeps = server.now < due or engine.stays_idle(server.now)
+            while engine.work(0.001):
+                pass
+            assert not sleeps or state() == before
+            slept += sleeps
+        assert tree.synced == engine.durable
+    assert slept > 300
+
+
+def test_an_idle_engine_measures_again_only_if_the_result_can_differ(server):
+    engine = server.open()
+
+    def stays_idle():
+        server.now = engine.work_at()
+        if not (stays := engine.stays_idle(server.now)):
+            server.work()
+        return stays
+
+    server.work()
+    began = server.now
+    assert stays_idle()
+    assert engine.work_at() == pytest.approx(began + 2 * MEASURE_S)
+    for change in (-MIB, -(1 << 31), 1 << 31):
+        server.free += change
+        assert [stays_idle(), stays_idle()] == [change == -MIB, True]
+    engine.learners_need_above = 0
+    assert [stays_idle(), stays_idle()] == [False, True]
+    engine.space.is_ordered = True
+    assert not stays_idle()
+
+    began = server.now
+    while stays_idle():
+        assert server.now < began + UNCHANGED_S
+    server.free = MIB
+    assert [stays_idle(), stays_idle()] == [False, False], "a full volume is always measured"

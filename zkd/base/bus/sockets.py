@@ -159,6 +159,10 @@ class Inbox:
             self._epoll.unregister(before.fileno())
             before.close()
 
+    def wake_on(self, fd: int) -> None:
+        """Let new data on `fd` end one wait of `recv`. The caller reads the data itself."""
+        self._epoll.register(fd, select.EPOLLIN | select.EPOLLET)
+
     def recv(self, timeout_s: float = 0.0) -> Any:
         """Return the next encoded message, or b"" if none arrives within `timeout_s`; other socket
         events can end the wait early."""
@@ -283,7 +287,7 @@ class Inbox:
             self._receive()
         elif fd in self._full:
             self._full[fd].flush()
-        elif self._listener is not None:
+        elif self._listener is not None and fd == self._listener.fileno():
             self._accept(self._listener)
 
     def _receive(self) -> None:

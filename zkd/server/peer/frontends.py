@@ -6,6 +6,7 @@ session, and `attach` or `refuse` answers the client.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
@@ -64,6 +65,8 @@ class FrontEndLinks:
         """The most that can still be committed while writes wait for a front-end."""
         self.lagging = False
         """Whether writes must wait for a front-end."""
+        self._is_any_behind = False
+        """Whether the last `check_lag` has found a front-end with commits left to apply."""
         self._left_behind: dict[int, FrontEndLink] = {}
         """The front-ends that get no messages until they join again, by launch."""
         self._reattaching: list[_Reattach] = []
@@ -104,12 +107,14 @@ class FrontEndLinks:
     def check_lag(self, committed: int, now: float) -> None:
         """Update `lagging`, and stop sending to a front-end for which writes cannot wait."""
         backlog = self._storage.backlog
-        self.lagging = False
+        was_any_behind = self._is_any_behind  # if not, the last check may be long ago
+        self.lagging = self._is_any_behind = False
         for link in list(self.links.values()):
             applied: int = self._board[int(link.name.split()[-1]) - 1]
             lag = backlog.after(max(applied, link.applied)) - backlog.after(committed)
-            if applied > link.applied or lag <= 0:
+            if applied > link.applied or lag <= 0 or not was_any_behind:
                 link.applied, link.moved_at = max(applied, link.applied), now
+            self._is_any_behind |= lag > 0
             excess = lag - self._lag_max - backlog.largest
             if excess > self._burst_max or (excess > 0 and now - link.moved_at > STILL_S):
                 logs.get("peer").warning("frontend.left_behind", name=link.name, bytes=lag)
@@ -118,6 +123,12 @@ class FrontEndLinks:
                 self._forget(link)
             elif excess > 0:
                 self.lagging = True
+
+    def due_at(self) -> float:
+        """Return when `check_lag` or `attach_overdue` has something to do; 0 means at once."""
+        if self._is_any_behind:
+            return 0.0
+        return self._reattaching[0].deadline if self._reattaching else math.inf
 
     def _forget(self, link: FrontEndLink) -> None:
         """Drop a front-end. The sessions of its clients continue, with a full timeout."""
@@ -128,7 +139,7 @@ class FrontEndLinks:
     def forget_connections(self) -> None:
         """Forget all client connections and their unsent answers, at the end of a role."""
         self._reattaching.clear()
-        self.lagging = False
+        self.lagging = self._is_any_behind = False
         for link in self.links.values():
             link.conns.clear()
             link.answers = []

@@ -63,6 +63,10 @@ class GrowthLimit:
         self.own = (message.zxid, message.room_bytes)
         self._decide(strict=False)
 
+    def reconsider(self) -> None:
+        """Decide again with the same reports, because a tree stays full for a certain time."""
+        self._decide(strict=False)
+
     def learners_report(self, reports: dict[int, Report], is_quorum: IsQuorum) -> None:
         self._learners, self._is_quorum = reports, is_quorum
         self._decide(strict=False)

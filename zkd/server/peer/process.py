@@ -19,7 +19,10 @@ from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.standalone import SERVING, Standalone
 
 TICK_S: Final = 0.02
-"""The interval at which the supervisor's commands are read and periodic work is done."""
+"""The least interval at which the supervisor's commands are read and periodic work is done. A
+message is followed by that work within this time; then the loop sleeps until its next deadline."""
+ROOM_EVERY_S: Final = 0.5
+"""The interval at which a full tree is judged again: half the time for which it must have room."""
 PAUSE_S: Final = 0.001
 """The longest wait for a message while changes remain to be freed or sessions to be expired."""
 
@@ -56,6 +59,7 @@ class PeerProcess:
         """The time at which a front-end sent the latest requests."""
         self.next_grant = 0.0
         self.next_expiry = 0.0
+        self._next_room = 0.0
         self.handlers: dict[type, Callable[[Any], None]] = {
             messages.OpenedMessage: self.role.on_opened,
             messages.FailedMessage: self.role.on_failed,
@@ -73,19 +77,23 @@ class PeerProcess:
         child, sessions, metrics = self.child, self.sessions, self.metrics
         validator, role = self.validator, self.role
         recv = PollingReceiver(self.inbox.recv).recv if has_spare_core() else self.inbox.recv
+        self.inbox.wake_on(child.control.fileno())
         child.read_control()
         child.ready()
         woke = tick_at = monotonic()
+        idle_s = TICK_S
         while not child.stopping:
             now = monotonic()
             sessions.stalled(now - woke)
             metrics.iterated(validator.zxid, self.asked_ms, woke, validator.submitted_at, now)
             metrics.stalls.late(now - woke)
-            frame = recv(PAUSE_S if validator.backlog or role.expiring else TICK_S)
+            frame = recv(PAUSE_S if validator.backlog or role.expiring else idle_s)
             woke = monotonic()
-            sessions.stalled(woke - now - TICK_S)
-            if woke - now > 2 * TICK_S:
-                metrics.stalls.late(woke - now - TICK_S)
+            has_stalled = False
+            if woke - now > idle_s + TICK_S:
+                has_stalled = sessions.overslept(woke - now - idle_s, idle_s - TICK_S)
+                metrics.stalls.late(woke - now - idle_s)
+            idle_s = TICK_S
             if frame:
                 self.drain(frame)
             if validator.backlog:
@@ -98,6 +106,8 @@ class PeerProcess:
                 tick_at = woke + TICK_S
                 child.read_control()
                 self._tick(woke)
+                if not has_stalled:  # a further stall is then measured exactly
+                    idle_s = max(TICK_S, self._next_deadline(woke) - woke)
 
     def drain(self, frame: bytes | memoryview) -> None:
         """Handle the message in `frame` and further waiting messages, and submit the batch. Return
@@ -135,7 +145,7 @@ class PeerProcess:
             self.role.handle(link, message.items)
 
     def _tick(self, now: float) -> None:
-        """Do the periodic work that is due: grants, the watchdog's signal, and expiry."""
+        """Do the periodic work that is due: grants, the watchdog's signal, expiry and room."""
         self.frontends.attach_overdue(now)
         was_lagging = self.frontends.lagging
         self.frontends.check_lag(self.parts.storage.durable, now)
@@ -146,6 +156,16 @@ class PeerProcess:
         if now >= self.next_expiry:
             self.next_expiry = now + self.frontends.grant_every_s
             self.role.tick(now)
+        if now >= self._next_room:
+            self._next_room = now + ROOM_EVERY_S
+            self.validator.growth.reconsider()
+
+    def _next_deadline(self, now: float) -> float:
+        """Return the monotonic time at which `_tick` has something to do. The front-ends' next
+        report counts too: if it does not end the sleep, the machine may have stalled."""
+        report_at = now + self.sessions.touch_ms / 1000 + TICK_S
+        periodic_at = min(self.next_grant, self.next_expiry, self._next_room)
+        return min(periodic_at, self.frontends.due_at(), report_at)
 
     def _about(self) -> tuple[bool, str]:
         """Return that the server serves, and its mode and last zxid, for systemd's status line."""

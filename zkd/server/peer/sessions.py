@@ -89,7 +89,8 @@ class SessionTable:
         self.grace_ms = 0
         """The extra time after a session's timeout before the session expires."""
         self.passwords = SessionPasswords(config)
-        self._touch_ms = max(50.0, min(250.0, config.tick_time / 8))
+        self.touch_ms = max(50.0, min(250.0, config.tick_time / 8))
+        """The interval at which each front-end reports its active sessions."""
         self.given_back_ms = 0.0
 
     def __len__(self) -> int:
@@ -172,6 +173,14 @@ class SessionTable:
             self.given_back_ms += late_ms
             self.tracker.give_back(int(late_ms))
 
+    def overslept(self, late_s: float, unwatched_s: float) -> bool:
+        """Like `stalled`, after a sleep that was `unwatched_s` longer than a busy loop's. A stall
+        may have begun at any time of that sleep, so all of it counts. Return True for a stall."""
+        is_stall = late_s * 1000 > STALL_MS
+        if is_stall:
+            self.stalled(late_s + unwatched_s)
+        return is_stall
+
     def postpone(self, now_s: float) -> None:
         """Give every session a full timeout. Used while no closeSession can be logged."""
         now_ms = int(now_s * 1000)
@@ -180,7 +189,7 @@ class SessionTable:
 
     def is_stalled(self, link: FrontEndLink, now_ms: float) -> bool:
         """Return whether a front-end's report of active sessions is overdue."""
-        return now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS
+        return now_ms - link.heard_ms > 2 * self.touch_ms + STALL_MS
 
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
         """Touch the sessions that a front-end reports as active in `touches` (ID, time). If the

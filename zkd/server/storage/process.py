@@ -45,7 +45,8 @@ from zkd.storage.txnlog.staged import Rows, StagedRows
 from zkd.telemetry import logs
 
 IDLE_S: Final = 0.02
-"""The main loop's longest wait for a message."""
+"""The time without a message after which the loop is idle, and the interval at which an idle loop
+looks at a task in progress. Without such a task, it sleeps until its next deadline."""
 UPKEEP_EVERY_S: Final = 0.1
 """The interval between the main loop's periodic checks while messages keep arriving."""
 WORK_BYTES: Final = 16 << 10
@@ -208,12 +209,14 @@ class StorageProcess:
         child = self.child
         work_at = upkeep_at = 0.0
         more_work = True
+        idle_s = IDLE_S
         polls = not child.config.distributed and has_spare_core()
         recv = PollingReceiver(self.inbox.recv).recv if polls else self.inbox.recv
+        self.inbox.wake_on(child.control.fileno())
         child.ready()
         now = monotonic()
         while not child.stopping:
-            wait_s = PAUSE_S if more_work else IDLE_S
+            wait_s = PAUSE_S if more_work else idle_s
             is_congested = self.engine.is_congested()
             if is_congested and not more_work:
                 sleep(PAUSE_S)
@@ -224,6 +227,13 @@ class StorageProcess:
             before, now = now, monotonic()
             if quiet:
                 self.metrics.stalls.late(now - before - wait_s)
+            if quiet and wait_s > IDLE_S:
+                self.files_at = now  # so that this check needs no wake-up of its own
+                if self.engine.stays_idle(now):
+                    self._upkeep(now)
+                    self.subscribers.notify_peer(now)
+                    idle_s = self._idle_s(now)
+                    continue
             needs_upkeep = now >= upkeep_at or (quiet and not more_work)
             if needs_upkeep or self._packed_bytes >= UNPACK_BYTES:
                 self._unpack()
@@ -233,12 +243,20 @@ class StorageProcess:
                 more_work = self._work(quiet=quiet)
                 work_at = now + (WORK_EVERY_S if more_work else REST_S)
             self.subscribers.notify_peer(now)
+            idle_s = IDLE_S
             if needs_upkeep:
                 upkeep_at = now + min(UPKEEP_EVERY_S, self.engine.settings.flush_interval_s / 4)
                 self._upkeep(now)
+                if quiet and not more_work:
+                    idle_s = self._idle_s(now)
         while self._receive(b""):
             self._unpack()
         self._unpack()
+
+    def _idle_s(self, now: float) -> float:
+        """Return how long an idle loop sleeps: until the next deadline of one of its parts."""
+        due = min(self.engine.work_at(), self.files_at, self.subscribers.due_at())
+        return max(IDLE_S, due - now)
 
     def _unpack(self) -> None:
         """Give the engine and the metrics the effects of the batches that have been logged."""

@@ -8,6 +8,7 @@ process is notified at intervals, of the committed zxid instead of the durable o
 
 from __future__ import annotations
 
+import math
 import time
 from typing import TYPE_CHECKING, Final
 
@@ -23,8 +24,6 @@ PEER_EVERY_S: Final = 0.05
 """The minimum interval between DURABLE messages to a standalone server's peer."""
 ADMIN_EVERY_S: Final = 0.1
 """The minimum interval between DURABLE messages to the admin process."""
-ROOM_EVERY_S: Final = 0.5
-"""The interval between ROOM messages while the room does not change."""
 
 
 class Subscribers:
@@ -42,8 +41,10 @@ class Subscribers:
         """The tree file's version (`Engine.tree_version`) at the last DURABLE announcement."""
         self._peer_is_behind = False
         """Whether the peer has yet to be sent the latest DURABLE message."""
-        self._peer_at = self._room_at = 0.0
+        self._peer_at = 0.0
         self._room = (0, 0)
+        self._hold_bytes = 0
+        """These two are the content of the last ROOM message."""
         self._admin_zxid = -1
         """The last committed zxid that was sent to the admin process."""
         self._admin_at = 0.0
@@ -56,7 +57,7 @@ class Subscribers:
             if self.peer is not None:
                 self.peer.close()
             self.peer = self._bus.connect("peer", launch)
-            self._send_room(time.monotonic())
+            self._send_room()
         return self.peer
 
     def join(self, name: str, launch: int) -> None:
@@ -111,19 +112,23 @@ class Subscribers:
         if self._standalone and tree_changed:
             self._send_peer(time.monotonic())
 
+    def due_at(self) -> float:
+        """Return the monotonic time at which a postponed DURABLE message is to be sent."""
+        peer_at = self._peer_at if self._peer_is_behind else math.inf
+        return min(peer_at, self._admin_at) if self._admin_is_behind() else peer_at
+
     def notify_peer(self, now: float) -> None:
-        """Send the peer a postponed DURABLE message and the tree's room, as each is due."""
+        """Send the peer a postponed DURABLE message if it is due, and a change of the room."""
         if self._peer_is_behind and now >= self._peer_at:
             self._send_peer(now)
-        if now >= self._room_at or self._room != self._engine.space.room_after:
-            self._send_room(now)
+        engine = self._engine
+        if self._room != engine.space.room_after or self._hold_bytes != engine.keeper.hold_bytes:
+            self._send_room()
 
-    def _send_room(self, now: float) -> None:
-        self._room_at, self._room = now + ROOM_EVERY_S, self._engine.space.room_after
+    def _send_room(self) -> None:
+        self._room, self._hold_bytes = self._engine.space.room_after, self._engine.keeper.hold_bytes
         if self.peer is not None:
-            self.peer.send(
-                RoomMessage(self._room[0], self._room[1], self._engine.keeper.hold_bytes)
-            )
+            self.peer.send(RoomMessage(self._room[0], self._room[1], self._hold_bytes))
 
     def _send_peer(self, now: float) -> None:
         self._peer_is_behind = False
@@ -134,12 +139,14 @@ class Subscribers:
 
     def notify_admin(self, now: float) -> None:
         """Send a new committed zxid to the admin process, at most every ADMIN_EVERY_S."""
-        committed = self._engine.committed
-        if self._admin is None or self._admin_zxid == committed or now < self._admin_at:
+        if self._admin is None or not self._admin_is_behind() or now < self._admin_at:
             return
         self._admin_at = now + ADMIN_EVERY_S
-        self._admin_zxid = committed
-        self._admin.send_frame(self._durable(committed))
+        self._admin_zxid = self._engine.committed
+        self._admin.send_frame(self._durable(self._admin_zxid))
+
+    def _admin_is_behind(self) -> bool:
+        return self._admin is not None and self._admin_zxid != self._engine.committed
 
     def _durable(self, zxid: int) -> bytes:
         engine = self._engine

@@ -12,13 +12,18 @@ from zkd.storage.files import DiskReserve
 from zkd.storage.space.giving_up import VolumeMemory, decide
 from zkd.storage.space.limits import ROUTINE_S, URGENT_S, HiddenLimit
 from zkd.storage.space.rule import MIB, VolumeUsage, divide
-from zkd.storage.space.survey import Archive, VolumeSurvey
+from zkd.storage.space.shrinking import FREE_BYTES_MIN
+from zkd.storage.space.survey import Archive, VolumeSurvey, volume_bytes
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 
 MEASURE_S: Final = 0.2
 HURRIED_S: Final = 0.01
 """The intervals between two measurements: as a rule, and while writes wait."""
+UNCHANGED_S: Final = 5.0
+UNCHANGED_SHARE: Final = 1000
+"""The last measurement of an idle server stays valid for this time, unless a volume's free space
+changes by this part of what the volume has beyond its working reserve."""
 MEASURE_BYTES: Final = 4 * MIB
 """The most bytes that are appended between two measurements."""
 LASTS_S: Final = 60.0
@@ -63,13 +68,17 @@ class SpaceManager:
         self.measure_bytes = 0
         """The next measurement is due at this monotonic time, or after this many appended bytes."""
         self._free = self._tree_bytes = self._wal_bytes = self._appended_before = 0
+        self._valid_until = 0.0
+        self._valid_free: list[tuple[Path, int, int]] = []
+        """For each volume, the least and the most free bytes with which the last measurement stays
+        valid."""
         self._memories: dict[int, tuple[VolumeMemory, int]] = {}
         """By device: what giving_up.py remembers, and `VolumeUsage.other` at that time."""
 
     def measure(self, keeper: LogKeeper, tree: TreeWriter) -> None:
         """Measure the volumes, give up archives, and give the log and the tree their limits."""
         now, log = time.monotonic(), keeper.log
-        self.measure_at = now + MEASURE_S
+        self.measure_at, self._valid_until = now + MEASURE_S, 0.0
         values = log.values.file_bytes() + log.values.closing_bytes()
         try:
             survey = VolumeSurvey(tree.path, log.path, values, self._archives)
@@ -121,6 +130,32 @@ class SpaceManager:
         self.measure_bytes = min(MEASURE_BYTES, of_tree.step // 4, of_log.step // 4)
         if self.is_behind:
             self.measure_at = now + HURRIED_S
+        elif is_idle and max(tree.pages.free, keeper.pages.free) < FREE_BYTES_MIN:
+            self._note_validity(now, survey, min(of_tree.room, of_log.room))
+
+    def _note_validity(self, now: float, survey: VolumeSurvey, room: int) -> None:
+        """Let this measurement stay valid, unless space is so short that decisions are pending."""
+        spare = room - survey.tree.archives - survey.log.archives
+        if spare > 0 and not (self.limited or self.is_short or self.is_waiting):
+            self._valid_until, margin = now + UNCHANGED_S, spare // UNCHANGED_SHARE
+            self._valid_free = [
+                (folder, usage.free - margin, usage.free + margin)
+                for folder, usage in survey.by_folder.items()
+            ]
+
+    def confirm(self, now: float) -> bool:
+        """In place of `measure`, check that other programs have left the free space as it was. The
+        server's own files must be unchanged. Returns False if `measure` is needed."""
+        if now >= self._valid_until or self.is_ordered:
+            return False
+        try:
+            for folder, least, most in self._valid_free:
+                if not least <= volume_bytes(folder)[1] <= most:
+                    return False
+        except OSError:
+            return False
+        self.measure_at = now + MEASURE_S
+        return True
 
     def _overrule(self, survey: VolumeSurvey, *, is_idle: bool) -> None:
         """Correct the survey by the limits that refused writes have revealed."""

@@ -45,6 +45,13 @@ def file_bytes(path: Path | str) -> int:
         return 0
 
 
+def volume_bytes(folder: Path | str) -> tuple[int, int]:
+    """Return the size and the free space of a directory's volume. Raises OSError."""
+    disk = os.statvfs(folder)
+    total, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+    return (total, free) if total else (UNLIMITED, UNLIMITED)  # ramfs, a tmpfs without a limit
+
+
 class VolumeSurvey:
     """The usage of the volumes at one moment. Directories on one volume share one object."""
 
@@ -78,11 +85,7 @@ class VolumeSurvey:
     def _volume(self, folder: Path | str) -> VolumeUsage:
         device = os.stat(folder).st_dev  # noqa: PTH116
         if device not in self._volumes:
-            disk = os.statvfs(folder)
-            total, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
-            if not total:  # ramfs, and a tmpfs without a limit
-                total = free = UNLIMITED
-            self._volumes[device] = VolumeUsage(total, free)
+            self._volumes[device] = VolumeUsage(*volume_bytes(folder))
         return self._volumes[device]
 
     def _archive_volume(self, folder: str) -> VolumeUsage:

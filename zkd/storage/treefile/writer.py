@@ -15,6 +15,7 @@ that wait as further flushes, and flushes pause while the WAL is *cut*: checkpoi
 
 from __future__ import annotations
 
+import math
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
@@ -299,6 +300,15 @@ class TreeWriter:
             return False
         self._start_flush()
         return False
+
+    def work_at(self) -> float:
+        """After `work`, return when it has more to do; 0 while a task is in progress."""
+        is_writing = self.busy or self._flushing is not None or self._waiting
+        if is_writing or self._checkpoint_at or self.is_shrinking:
+            return 0.0
+        if not self._new.txns:
+            return math.inf
+        return self._since + self._after_s if self._planned_by is self.settings else 0.0
 
     def _scan_counters(self, deadline: float) -> bool:
         """Scan for the highest sequence counters until `deadline`; return True if unfinished."""

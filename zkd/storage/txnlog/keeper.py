@@ -16,6 +16,7 @@ The log's share of its volume (space/rule.py) overrides all of these; `shrink` e
 
 from __future__ import annotations
 
+import math
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 
@@ -81,11 +82,14 @@ class LogKeeper:
         """Whether another program has filled the volume, and no write needs the log's space."""
         self._recorded = MAX_ZXID
         self._weigh_at = 0.0
+        self._weighed = self._weight_inputs()
         self._opened_end = log.end
         """The log's last zxid at startup. Earlier rows do not count as the history archive's
         backlog, because the archive has not reported its position yet."""
         self._allowed = settings.log_retain
         self._purging = False
+        self._has_purged = False
+        """Whether the last call of `purge` has removed rows, so that the next one may too."""
         self._frame_bytes = database.FRAME_HEADER_BYTES + log.page_bytes
         self._step_frames, self._tail_frames = (
             STEP_BYTES // log.page_bytes,
@@ -137,6 +141,19 @@ class LogKeeper:
         """Whether a checkpoint is running."""
         return self._job is not None
 
+    def work_at(self, upto: int) -> float:
+        """Return when the log needs maintenance; 0 while a task is in progress or awaits its turn.
+        `upto` is as for `shrink`."""
+        if self.busy or self._wants_checkpoint() or self._has_purged or self.can_shrink(upto):
+            return 0.0
+        return math.inf if self._weighed == self._weight_inputs() else self._weigh_at
+
+    def _weight_inputs(self) -> tuple[int, int, StorageSettings]:
+        return self.rows, self._recorded, self.settings
+
+    def _wants_checkpoint(self) -> bool:
+        return self.log.wal_frames >= max(1, min(self._next, self._step_at))
+
     def checkpoint(self) -> None:
         """Extend the WAL, and finish or start a background checkpoint, as each is due."""
         frames = self.log.wal_frames
@@ -167,10 +184,8 @@ class LogKeeper:
                 self._step_at = self._copied + self._step_frames
             else:  # a reader holds an old state
                 self._next = self._step_at = frames + self._full_frames // 8
-        wanted = frames >= min(self._next, self._step_at)
         if (
-            frames
-            and wanted
+            self._wants_checkpoint()
             and not self._cuts_wal
             and time.monotonic() >= self._retry_at
             and self._may_start_step(frames)
@@ -231,7 +246,7 @@ class LogKeeper:
         now = time.monotonic()
         if now < self._weigh_at:
             return
-        self._weigh_at = now + WEIGH_S
+        self._weigh_at, self._weighed = now + WEIGH_S, self._weight_inputs()
         settings = self.settings
         used = self.used_bytes = self.log.used_bytes()
         allowed = settings.log_retain
@@ -349,6 +364,7 @@ class LogKeeper:
         """
         new_rows, new_bytes = self._new_rows, self._new_bytes
         self._new_rows = self._new_bytes = 0
+        self._has_purged = False
         if not self.settings.purge or upto <= self.log.meta.purged_to:
             return
         surplus = self.rows - self._allowed
@@ -361,7 +377,7 @@ class LogKeeper:
         size = max(PURGE_BYTES, 2 * new_bytes)
         gone = self.log.purge(upto, min(rows, surplus), size)
         self.rows -= gone
-        self._purging = gone > 0
+        self._purging = self._has_purged = gone > 0
 
     def finish(self) -> None:
         """Checkpoint the whole WAL before a close; raises a background checkpoint's error first."""

@@ -208,7 +208,7 @@ write_commitproc_time_ms f | time from the arrival of a write until it is applie
 """
 
 BASIC_SETS: Final = """
-learner_handler_qp_size p | packets that a learner has not read yet, sampled 4 times a second
+learner_handler_qp_size p | packets that a learner has not read yet, sampled 4 or 5 times a second
 read_per_namespace f | bytes read, by top-level znode; sampled
 write_per_namespace s | bytes written, by top-level znode
 """

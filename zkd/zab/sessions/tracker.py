@@ -186,6 +186,10 @@ class SessionTracker:
                     expired.append(session.id)
         return expired
 
+    def due_ms(self) -> int:
+        """The time before which `expire` finds no session."""
+        return self._next + self.given_back_ms
+
     def give_back(self, stall_ms: int) -> None:
         """Postpone every expiry by `stall_ms`, the time for which the server was stalled."""
         self.given_back_ms += stall_ms

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import marshal
 import random
+import select
 import socket
 import time
 from collections.abc import Iterator
@@ -303,3 +304,13 @@ def test_a_message_in_pieces_arrives_whole_and_counts_if_it_is_long(bus: Bus, si
     counted = [len(frame) if size > 100 else 0, 0]
     for inbox in (receiver, sender):
         assert [inbox.take_long_bytes(), inbox.take_long_bytes()] == counted
+
+
+def test_data_on_another_socket_ends_one_wait(bus: Bus) -> None:
+    inbox, (ours, theirs) = bus.inbox("peer"), socket.socketpair()
+    with ours, theirs:
+        inbox.wake_on(ours.fileno())
+        for _ in range(2):
+            theirs.send(b"an order")
+            assert not inbox.recv(3600.0)
+            assert not select.select([inbox.fd], [], [], 0)[0], "although the data is unread"

@@ -19,6 +19,7 @@ from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.derived import storage_settings
+from zkd.server.peer.frontends import EVICT_LIMIT_S
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 from zkd.server.peer.process import PeerProcess
 from zkd.server.peer.standalone import AWAY_S
@@ -409,3 +410,23 @@ def test_a_session_is_not_closed_again_for_an_ephemeral_whose_row_is_missing(
     read = TreeReader.node
     monkeypatch.setattr(TreeReader, "node", lambda at, one: None if one == "/a" else read(at, one))
     assert deleted(reloaded, 100) == []
+
+
+def test_a_client_that_waits_for_its_old_connection_sets_a_deadline(server: Server) -> None:
+    session, timeout_ms, password = server.session(5)
+    frontends = server.peer.frontends
+    server.hears(bus.JoinMessage("frontend 2", 12, []))
+    assert frontends.due_at() == float("inf")
+    server.asks((1, 0, bus.REATTACH, (session, password, timeout_ms, [])), launch=12)
+    assert frontends.due_at() <= monotonic() + EVICT_LIMIT_S
+    frontends.attach_overdue(frontends.due_at())
+    assert frontends.due_at() == float("inf")
+
+
+@pytest.mark.parametrize(("late_s", "given_back_ms"), [(0.05, 0), (0.5, 750)])
+def test_a_stall_may_have_begun_with_the_sleep(
+    server: Server, late_s: float, given_back_ms: int
+) -> None:
+    sessions = server.peer.sessions
+    assert sessions.overslept(late_s, 0.25) == bool(given_back_ms)
+    assert sessions.tracker.given_back_ms == given_back_ms

@@ -53,6 +53,8 @@ class Driver:
         self._settled: Callable[[], None] = nothing
         self._delivered: Callable[[], bool] = bool
         self._holds: Callable[[], bool] = bool
+        self.on_tick: Callable[[], None] = nothing
+        """Called after each tick of the Zab core, for work that can share its wake-up."""
         self._worked_ms = 0
         """This thread's CPU time at the last tick."""
         self._timer: asyncio.TimerHandle | None = None
@@ -155,3 +157,4 @@ class Driver:
             return
         before_ms, self._worked_ms = self._worked_ms, int(thread_time() * 1000)
         self.feed(i.Tick(self._delivered(), self._worked_ms - before_ms, self._holds()))
+        self.on_tick()

@@ -352,6 +352,13 @@ class Lifecycle:
             network.ports.listen_as_observer_master()
         self._service.take(self.roles.learner(), output)
 
+    def due_at(self) -> float:
+        """While this server serves, return when `tick` has something to do; 0 means at once."""
+        if self.disk.is_behind:
+            return 0.0
+        due = self._progress.due_at()
+        return due if self._config.oracle_path is None else min(due, self._read_oracle_at)
+
     def _perhaps_read_only(self, now: float) -> None:
         """Enter read-only mode after a time without a leader, unless the tree may be wrong."""
         if not self._trusted or self.divergence.suspected:

@@ -40,13 +40,17 @@ from zkd.server.peer.validator import Validator
 from zkd.server.peer.wire.sockets import is_from_canceled_handshake
 from zkd.telemetry import logs
 from zkd.zab import outputs as o
+from zkd.zab.settings import BEAT_MS
 
 MESSAGES_MAX: Final = 64
 """The maximum number of bus messages that are handled before other sockets are read."""
 MESSAGES_S: Final = 0.02
 """The longest time spent on bus messages at a stretch, so that grants and timers stay on time."""
 TICK_S: Final = 0.05
-"""The interval of the periodic work on sessions, grants and containers."""
+"""The interval of the periodic work on sessions, grants and containers, unless the member is idle.
+It is also the time by which a deadline may be missed."""
+IDLE_TICK_S: Final = BEAT_MS / 1000
+"""The longest interval of that work on an idle member, which does it with each heartbeat."""
 
 
 class MemberProcess:
@@ -60,7 +64,10 @@ class MemberProcess:
         self.failure: BaseException | None = None
         self._asked_ms = 0
         """When a front-end sent the last REQUESTS message that this process has handled."""
-        self._tick_at = self._next_grant = self._next_expiry = 0.0
+        self._slept_at = self._timer_at = self._next_grant = self._next_expiry = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_sleeping = False
+        """Whether the timer is set for later than TICK_S after the last periodic work."""
         self.configurations = configurations = Configurations(config, logs.get("peer"))
         config.take({"membership": configurations.committed})
         self.sessions = sessions = MemberSessions(config)
@@ -122,6 +129,7 @@ class MemberProcess:
             delivered=network.election.port.delivered,
             holds=self.flow.holds,
         )
+        driver.on_tick = self._share_wake_up
         child.on_launches = self._on_launches
 
     # -- start and stop ------------------------------------------------------------------------
@@ -134,7 +142,7 @@ class MemberProcess:
         loop.add_reader(self.inbox.fd, self._on_inbox)
         loop.add_reader(child.control.fileno(), self._on_control)
         child.ready()
-        self._tick_at = monotonic()
+        self._slept_at = self._timer_at = monotonic()
         self._tick()
         self._on_control()
         self._on_inbox()
@@ -145,6 +153,7 @@ class MemberProcess:
 
     def _on_control(self) -> None:
         self.child.read_control()
+        self._wake()
         if self.child.stopping:
             self.leader_move.stop()
 
@@ -202,6 +211,7 @@ class MemberProcess:
             validator.release()
         service.grant_if_changed()
         self.upkeep.schedule()
+        self._wake_for_work()
         now = monotonic()
         self.metrics.iterated(validator.zxid, self._asked_ms, began, validator.submitted_at, now)
 
@@ -283,6 +293,7 @@ class MemberProcess:
         self.service.flush()
         self.links.flush()
         self.flow.regulate()
+        self._wake_for_work()
 
     def _learner_asks(self, output: o.LearnerRequest | o.RevalidateAsked) -> None:
         role = self.service.role
@@ -321,30 +332,84 @@ class MemberProcess:
     # -- the timer -----------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        now, service = monotonic(), self.service
-        self.sessions.stalled(now - self._tick_at)
-        self.metrics.stalls.late(now - self._tick_at)
-        self._tick_at = now + TICK_S
-        self.loop.call_later(TICK_S, self._tick)
+        """Do the periodic work, and set the timer for the next deadline."""
+        now = monotonic()
+        late_s = now - self._timer_at
+        has_stalled = self.sessions.overslept(late_s, self._timer_at - self._slept_at - TICK_S)
+        self.metrics.stalls.late(late_s)
+        # After a stall the ticks stay frequent, so that a further one is measured exactly.
+        is_idle = not has_stalled and (self._is_sleeping or self._next_deadline(now) > now)
+        has_slept, self._is_sleeping = self._is_sleeping, False
+        if not has_slept:
+            self.flow.tick(now)
+        self._do_periodic_work(now, self._idle_s() if is_idle else 0.0)
+        due = self._next_deadline(now) + TICK_S / 2 if is_idle else 0.0  # after the core's tick
+        self._set_timer(now, max(due, now + TICK_S))
+
+    def _set_timer(self, now: float, due: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._slept_at, self._timer_at, self._is_sleeping = now, due, due > now + TICK_S
+        self._timer = self.loop.call_later(max(0.0, due - monotonic()), self._tick)
+
+    def _idle_s(self) -> float:
+        """Return the interval of the periodic work if the member is idle; 0 unless it serves."""
+        core = self.driver.core
+        if core is None or not core.serving:
+            return 0.0
+        return min(IDLE_TICK_S, core.state.settings.period_ms / 1000)
+
+    def _next_deadline(self, now: float) -> float:
+        """Return the monotonic time at which periodic work is due; 0 unless the member is idle."""
+        if not (self.service.is_idle() and self.flow.is_idle()):
+            return 0.0
+        due = min(self.child.alive_at(), self.frontends.due_at(), self.lifecycle.due_at())
+        if len(self.sessions.local):
+            due = min(due, self.sessions.local.tracker.due_ms() / 1000)
+        return min(due, now + self._idle_s())
+
+    def _wake_for_work(self) -> None:
+        """End the sleep if a write has arrived or the role has ended."""
+        if self._is_sleeping and not self.service.is_idle():
+            self._wake()
+
+    def _wake(self) -> None:
+        """Have the periodic work done within TICK_S."""
+        now, self._is_sleeping = monotonic(), False
+        if self._timer_at > now + TICK_S:
+            self._set_timer(now, now + TICK_S)
+
+    def _share_wake_up(self) -> None:
+        """Do an idle member's periodic work now, because the Zab core's tick has woken it."""
+        if self._is_sleeping and monotonic() >= self._slept_at + TICK_S:
+            self._tick()
+
+    def _do_periodic_work(self, now: float, ahead_s: float) -> None:
+        """Do the work that is due. Work with an interval is done up to `ahead_s` early, so that it
+        needs no wake-up of its own."""
+        service = self.service
         self.child.alive(now, self.status.summary)
-        if service.role is not None and self.validator.tree is not None:
+        if (
+            len(self.sessions.local)
+            and service.role is not None
+            and self.validator.tree is not None
+        ):
             self.lifecycle.roles.local_clients.expire(now)
         self.frontends.attach_overdue(now)
         self.lifecycle.tick(now)
-        self.flow.tick(now)
         self.lateness.tick()
         self._report_waits(now)
         if self.config.clickhouse_extensions:
             self.clickhouse.update(monotonic())
-        if service.begun and now >= self._next_grant:
+        if service.begun and now + ahead_s >= self._next_grant:
             self._next_grant = now + self.frontends.grant_every_s
             service.grant()
         self.links.report_progress()
-        self.learners.tick(now)
-        self.headroom.tick(now, leads=isinstance(service.role, LeaderRole))
+        self.learners.tick(now, ahead_s)
+        self.headroom.tick(now, leads=isinstance(service.role, LeaderRole), ahead_s=ahead_s)
         self.network.ports.tick()
         self.releases.tick(now)
-        self._expire_sessions(now)
+        self._expire_sessions(now, ahead_s)
         if self.config.leader_preferred and service.leads:
             candidates = self.learners.in_step() - self.headroom.full_members()
             self.leader_move.prefer(self.config, candidates, now)
@@ -359,10 +424,10 @@ class MemberProcess:
         if reports.is_due(now, None if core is None else core.waits):
             reports.send(now, [sid for sid, _ in self.questions.connected()])
 
-    def _expire_sessions(self, now: float) -> None:
+    def _expire_sessions(self, now: float, ahead_s: float) -> None:
         role = self.service.role
         loaded = self.validator.tree is not None
-        if isinstance(role, LeaderRole) and loaded and now >= self._next_expiry:
+        if isinstance(role, LeaderRole) and loaded and now + ahead_s >= self._next_expiry:
             self._next_expiry = now + self.frontends.grant_every_s
             role.expire(now)
             self.upkeep.schedule()

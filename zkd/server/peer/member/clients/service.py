@@ -294,6 +294,13 @@ class ClientService:
             room -= len(body)
         return room
 
+    def is_idle(self) -> bool:
+        """Return whether this server has a role with no write in progress, and storage knows of the
+        last commit."""
+        if self.role is None or self._validator.tree is None or self._validator.batch:
+            return False
+        return not self.prepared and self.held.last(self.announced) <= self._storage_knows
+
     def seen_zxid(self) -> int:
         """Return the zxid up to which a newly connected client must see writes."""
         return self._validator.zxid if self.leads else self.announced

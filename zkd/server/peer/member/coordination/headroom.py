@@ -44,8 +44,9 @@ class HeadroomReports:
         """Return the members that must not become the leader, because they would refuse growth."""
         return {sid for sid, room in self._growth.headroom.items() if room < RESUME_BYTES}
 
-    def tick(self, now: float, *, leads: bool) -> None:
-        if now < self._due:
+    def tick(self, now: float, *, leads: bool, ahead_s: float = 0.0) -> None:
+        """Exchange the reports and decide, if that is due within `ahead_s`."""
+        if now + ahead_s < self._due:
             return
         self._due = now + EVERY_S
         core, leader = self._driver.core, self._driver.leader()

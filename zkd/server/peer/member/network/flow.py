@@ -91,6 +91,15 @@ class FlowControl:
         self._check_forwarded()
         self._check_queues()
 
+    def is_idle(self) -> bool:
+        """Return whether `tick` has nothing to watch: no write is held back, no learner joins, and
+        no packet waits to be sent."""
+        if self._service.ration or self._paused is not None:
+            return False
+        if any(handler.phase is not HandlerPhase.LIVE for handler, _ in self._handlers()):
+            return False
+        return not any(link.writer.queued_items for link in self._links.by_number.values())
+
     def _ration(self, now: float) -> None:
         """Slow the writes down while the purge is about to overtake a follower, or while a follower
         ends its join. The follower would otherwise get one snapshot after another."""

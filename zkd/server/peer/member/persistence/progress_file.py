@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
@@ -39,6 +40,10 @@ class ProgressFile:
         if self.latest is not self._written and is_idle and now >= self._due:
             self._due = now + WRITE_EVERY_S
             self._writing = self._thread.submit(self._write, self.latest)
+
+    def due_at(self) -> float:
+        """Return the monotonic time at which `tick` has marks to write."""
+        return math.inf if self.latest is self._written else self._due
 
     def report(self, output: RolledBack) -> None:
         """Log that a voter's disk is behind its mark."""

@@ -118,9 +118,9 @@ class LearnerMonitor:
         prompt = {lag.sid for lag in lags if lag.waiting_ms <= self._config.tick_time}
         return prompt - set(relayed(followers))
 
-    def tick(self, now: float) -> None:
-        """Sample the learners' send queues and log changes of lag, at most every CHECK_EVERY_S."""
-        if now < self._check_at:
+    def tick(self, now: float, ahead_s: float = 0.0) -> None:
+        """Sample the learners' send queues and log changes of lag, if due within `ahead_s`."""
+        if now + ahead_s < self._check_at:
             return
         self._check_at = now + CHECK_EVERY_S
         handlers, links = self._handlers(), self._links.by_number
