@@ -196,6 +196,11 @@ def _answer_a_sync_at_once() -> list[Patch]:
     return [(Following, "_answer_syncs", answer)]
 
 
+def _check_no_quorum() -> list[Patch]:
+    """A leader answers every sync and every report as if a quorum had answered its check."""
+    return [(Broadcast, "_quorum_answered", lambda self: NEVER)]
+
+
 def _forward_out_of_order() -> list[Patch]:
     forward = Following.forward
     return [(Following, "forward", lambda self, requests: forward(self, requests[::-1]))]
@@ -575,6 +580,7 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _vote_for_what_is_not_durable,
         _serve_before_the_quorum,
         _answer_a_sync_at_once,
+        _check_no_quorum,
         _forward_out_of_order,
         _install_without_the_rows_above,
         _commit_a_reconfiguration_by_the_old_quorum,

@@ -2,7 +2,8 @@
 
 While it lives, `checks.py` looks at everything that is told or delivered. Then every fault ends,
 every server is started, and within a bound all of them must serve one history and a write must be
-delivered everywhere. Some plans end with a trial of the healed ensemble (`trials.py`).
+delivered everywhere. Some plans have a trial of the healed ensemble, and all end with a leader that
+is replaced without knowing it (`trials.py`).
 """
 
 from __future__ import annotations
@@ -175,6 +176,7 @@ class Life:
             trials.one_stream(group)
         if the_plan.trial:
             self._trial()
+        trials.deposed_leader(group)
 
     # ---- deeds
 

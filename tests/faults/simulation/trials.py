@@ -8,6 +8,8 @@
     silence       with heartbeats, the voters leave a frozen leader well before syncLimit, and a
                   learner that alone does not hear the leader stays
     late leader   a leader with slow links or a blocked quorum port is replaced, and stays replaced
+    syncs, confirmations
+                  a leader that has been replaced answers no sync, and confirms no session
 
 `cut_off` demands nothing itself: it leads to the moment at which the rule `locks` is checked.
 """
@@ -16,13 +18,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.faults.simulation.clients import Holder
+from tests.faults.simulation.clients import Client, Holder
 from tests.faults.simulation.plan import TIMEOUTS_MS
 from tests.faults.zab.bodies import Kind, read_body
 from tests.faults.zab.checks import is_quorum
-from tests.faults.zab.group import Group
+from tests.faults.zab.group import Group, membership_of
 from tests.faults.zab.network import Conn
 from tests.faults.zab.node import Node
+from zkd.zab import inputs as i
+from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.learning.learner import Learner
 
@@ -35,6 +39,10 @@ SATURATED_MS = 3000
 TXN_MS = 200
 EARLY_MS = 700
 """More than twice the least heartbeat timeout, and less than syncLimit."""
+ANSWER_MS = 60
+"""More than three round trips of 8 ms, from an observer behind a follower with a quorum check."""
+NO_LEASE = -1
+"""The tag of a report whose confirmation renews no lease, because it precedes every role."""
 
 
 def saturate(group: Group, conn: Conn, ms: int) -> None:
@@ -182,14 +190,68 @@ def cut_off(group: Group) -> None:
     holders = _holders(group, group.nodes[group.random.choice(side)], _some_timeouts(group))
     group.log(0, "partition", side)
     group.partition(*side)
-    if group.random.random() < 0.5:  # only the others get a reset, and notice the cut at once
-        for other in group.nodes.values():
-            for conn in list(other.conns.values()):
-                if other.sid not in side and conn.other(other.sid) in side:
-                    other.ended(conn)
+    if group.random.random() < 0.5:
+        _reset_the_others(group, side)
     group.run(3500)
     group.heal()
     _release(group, holders)
+
+
+def _reset_the_others(group: Group, side: Sequence[int]) -> None:
+    """Only the servers outside `side` get a reset, and so notice a partition at once."""
+    for other in group.nodes.values():
+        for conn in list(other.conns.values()):
+            if other.sid not in side and conn.other(other.sid) in side:
+                other.ended(conn)
+
+
+def _minority(group: Group, leader: Node) -> list[int]:
+    """The leader and as many other servers as a quorum can do without, chosen by chance."""
+    rest = set(group.nodes) - {leader.sid}
+    for sid in group.random.sample(sorted(rest), len(rest)):
+        if is_quorum(leader.members, rest - {sid}):
+            rest.remove(sid)
+    return sorted(set(group.nodes) - rest)
+
+
+def deposed_leader(group: Group) -> None:
+    """A leader is cut off with a minority, and may propose to make that minority the ensemble.
+    When its successor has committed a write, each server of the minority asks for a sync and for a
+    confirmation. The network is not healed, so nothing can follow this trial."""
+    old = group.leader()
+    if old is None or old not in _dispensable(group):
+        return
+    side = _minority(group, old)
+    group.network.delay_ms = (1, 4)  # the election must end before the minority gives up
+    group.log(0, "the leader is cut off with", side)
+    group.partition(*side)
+    if group.settings.reconfig_enabled and group.random.random() < 0.5:
+        voters = [sid for sid in side if sid in group.checks.voters]
+        if voters and group.reconfigure(membership_of(voters)):
+            group.count("deposed leaders with a pending reconfiguration")
+    _reset_the_others(group, side)
+    group.run(EARLY_MS, lambda: group.leader() is not old)
+    new = group.leader()
+    if new is None or new.sid in side or not group.write(b"deposed"):
+        return
+    zxid = new.peer.next_zxid - 1
+    if not group.run(EARLY_MS, lambda: new.delivered >= zxid) or not old.serving:
+        return
+    group.count("deposed leaders")
+    asking = [group.nodes[sid] for sid in side if group.nodes[sid].serving]
+    asking = [node for node in asking if node.epoch == old.epoch]
+    for node in asking:
+        group.count(f"asked under a deposed leader:{node.role.name}")
+        node.front.sync(Client(group, 0), zxid)
+        if node.serving:
+            node.feed(i.ReportSessions(NO_LEASE))
+    group.run(ANSWER_MS)
+    for node in asking:
+        confirmed = any(
+            isinstance(one, o.Confirmed) and one.tag == NO_LEASE for one in node.outputs
+        )
+        what = f"{node.sid} has a confirmation of epoch {old.epoch}, although {new.epoch} had begun"
+        group.checks.demand(not confirmed, "confirmations", what)
 
 
 def _calm_leader(group: Group) -> Node | None:

@@ -31,7 +31,7 @@ from zkd.zab.zxid import epoch_of
 ONE_HISTORY = frozenset(
     {
         *("history", "leaders", "future", "promises", "sessions", "syncs", "configurations"),
-        *("acknowledged", "locks", "accused", "rejoins"),
+        *("acknowledged", "locks", "accused", "rejoins", "confirmations"),
         *ledger.RULES,
     }
 )
