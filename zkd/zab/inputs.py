@@ -15,6 +15,7 @@ from zkd.base.jute.election import Doubt, Trip
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
+from zkd.zab.sessions.resumption import NO_CLAIM
 
 Txn = tuple[int, bytes]
 """A transaction: its zxid and the data of its PROPOSAL. A plain tuple, as `Packet` is."""
@@ -233,6 +234,8 @@ class Revalidate:
 
     session: int
     timeout_ms: int
+    claim_zxid: int = NO_CLAIM
+    """Makes this a claim, which the leader may decline. Only if `QuorumPeer.may_claim`."""
 
 
 # ---- any role

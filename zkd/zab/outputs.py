@@ -21,6 +21,7 @@ from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
 from zkd.zab.progress import DiskMarks
+from zkd.zab.sessions.resumption import NO_CLAIM
 
 # ---- the disk
 
@@ -371,11 +372,12 @@ class LearnerRequest:
 @dataclass(frozen=True, slots=True)
 class RevalidateAsked:
     """A learner asks whether a session is valid. Touch the session, make the learner its owner, and
-    answer with `RevalidateAnswer`."""
+    answer with `RevalidateAnswer`. Answer an outdated claim as invalid, and change nothing."""
 
     conn: int
     session: int
     timeout_ms: int
+    claim_zxid: int = NO_CLAIM
 
 
 @dataclass(frozen=True, slots=True)

@@ -144,6 +144,11 @@ class QuorumPeer:
         reconfiguration to `membership` be proposed."""
         return isinstance(self.role, Leader) and self.role.has_synced(membership)
 
+    def may_claim(self) -> bool:
+        """Whether this server serves as a follower whose `Revalidate` may be a claim."""
+        role = self.role
+        return isinstance(role, Learner) and self.serving and role.serving().may_claim()
+
     @property
     def lease_ms(self) -> int | None:
         """The time until which clients may be served without hearing from other servers again. It
@@ -291,7 +296,7 @@ class QuorumPeer:
         elif isinstance(event, i.ReportSessions):
             learner.serving().reports.ask(None, event.tag)
         elif isinstance(event, i.Revalidate):
-            learner.serving().revalidate(event.session, event.timeout_ms)
+            learner.serving().revalidate(event.session, event.timeout_ms, event.claim_zxid)
         elif isinstance(event, i.Connected):
             learner.connected(event.conn)
         elif isinstance(event, i.ConnectFailed):

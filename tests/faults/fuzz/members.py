@@ -80,7 +80,7 @@ def extension_packets() -> Iterator[bytes]:
     zxid, status = (1 << 32) + 1, neighbors.Status(5, neighbors.Stage.SERVING, 3, 1, 0, 7)
     packets: list[quorum.Packet] = [
         (Kind.NEIGHBOUR, 0, status.encode(), None),
-        (Kind.SIDE, 0, b"side 1 1 1", None),
+        (Kind.SIDE, 0, b"side 1 1 1 claims", None),
         (Kind.QUORUM_CHECK, 1, None, None),
         (Kind.FEEDS, 0, neighbors.feeds((5,)), None),
         (Kind.MOVED, 0, neighbors.moved(SESSION, 1), None),

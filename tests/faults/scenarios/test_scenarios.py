@@ -116,6 +116,8 @@ OF_THE_SIMULATION = {
     *("commit early before the leaders sync", "commit early without a quorum"),
     *("deliver an early commit before sync", "forget early commits"),
     "take an empty log for all that was delivered",
+    *("check no quorum", "let any follower vouch", "let an observer vouch"),
+    "vouch by the next configuration alone",
 }
 """They break its disk, need members that change, or break what zkd adds to the protocol that the
 files describe. tests/unit/zab has their tests."""

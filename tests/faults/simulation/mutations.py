@@ -43,6 +43,7 @@ from zkd.zab.learning.learner import Learner, LearnerPhase
 from zkd.zab.learning.neighbors import Neighbors
 from zkd.zab.learning.reports import SessionReports
 from zkd.zab.peer import QuorumPeer
+from zkd.zab.quorum import verifier_of
 from zkd.zab.sessions import leases, resumption
 from zkd.zab.sessions.leases import NEVER, Leases
 from zkd.zab.standing_aside import StandingAside
@@ -199,6 +200,31 @@ def _answer_a_sync_at_once() -> list[Patch]:
 def _check_no_quorum() -> list[Patch]:
     """A leader answers every sync and every report as if a quorum had answered its check."""
     return [(Broadcast, "_quorum_answered", lambda self: NEVER)]
+
+
+def _let_any_follower_vouch() -> list[Patch]:
+    """Also one that is no quorum with the leader."""
+    return [(Broadcast, "_vouches", lambda self, one: one.side is not None and not one.observer)]
+
+
+def _let_an_observer_vouch() -> list[Patch]:
+    """It counts as one more voter."""
+    vouches = Broadcast._vouches
+
+    def vouching(self: Broadcast, handler: LearnerHandler) -> bool:
+        counts = handler.observer and len(self._state.committed_verifier.voters) <= 3
+        return (counts and handler.side is not None) or vouches(self, handler)
+
+    return [(Broadcast, "_vouches", vouching)]
+
+
+def _vouch_by_the_next_configuration_alone() -> list[Patch]:
+    def vouching(self: Broadcast, handler: LearnerHandler) -> bool:
+        state = self._state
+        is_quorum = verifier_of(state.last_seen).contains_quorum({state.sid, handler.sid})
+        return is_quorum and handler.side is not None and not handler.observer
+
+    return [(Broadcast, "_vouches", vouching)]
 
 
 def _forward_out_of_order() -> list[Patch]:
@@ -581,6 +607,9 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _serve_before_the_quorum,
         _answer_a_sync_at_once,
         _check_no_quorum,
+        _let_any_follower_vouch,
+        _let_an_observer_vouch,
+        _vouch_by_the_next_configuration_alone,
         _forward_out_of_order,
         _install_without_the_rows_above,
         _commit_a_reconfiguration_by_the_old_quorum,
@@ -637,13 +666,16 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
 
 @contextlib.contextmanager
 def recorded_lives() -> Iterator[None]:
-    """Servers found an ensemble and judge IDs as release 1.3.0 does. The seeds that tests name
-    below STRANGERS were chosen with those rules, and one more message gives a seed another life."""
+    """Servers found an ensemble, judge IDs, check their quorum and take sessions over as release
+    1.3.0 does. The seeds that tests name below STRANGERS were chosen with those rules, and one more
+    message gives a seed another life."""
     patches = [
         *_found_by_a_quorum(),
         *_trust_data_without_an_id(),
         (EnsembleIdentity, "disowns", lambda self, other: False),
         (PeerState, "set_unanimous", lambda self, unanimous: None),
+        (Broadcast, "_vouches", lambda self, handler: False),
+        (Following, "may_claim", lambda self: False),
     ]
     with contextlib.ExitStack() as stack:
         for where, what, other in patches:

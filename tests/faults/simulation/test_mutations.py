@@ -18,10 +18,12 @@ from tests.faults.simulation.mutations import MUTATIONS, mutated, recorded_lives
 from tests.faults.simulation.plan import (
     EARLY,
     EDITED,
+    LATE,
     LIMPING,
     MARKED,
     RELAYED,
     STRANGERS,
+    sample,
     seeds_with,
 )
 from tests.faults.simulation.run import Result, run
@@ -55,6 +57,7 @@ MARKING = range(MARKED, MARKED + 100)
 AHEAD = range(EARLY, EARLY + 20)
 STRANGE = range(STRANGERS, STRANGERS + 50)
 SLOW = range(LIMPING, LIMPING + 60)
+NEWEST = range(LATE, LATE + 60)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -127,6 +130,10 @@ CASES = [
     case("take an early commit for a real one", "future", seeds=SLOW),
     case("send no commit point", "slow disk", seeds=SLOW),
     case("never stand aside", "late leader", seeds=(3000011, 3000031, 3000054)),
+    case("check no quorum", "syncs", "confirmations", seeds=NEWEST),
+    case("let any follower vouch", "syncs", "confirmations", seeds=NEWEST),
+    case("let an observer vouch", "syncs", "confirmations", seeds=NEWEST),
+    case("vouch by the next configuration alone", "confirmations", seeds=NEWEST),
 ]
 
 
@@ -152,6 +159,18 @@ def test_a_broken_protocol_is_found_out(which: Case, sources: Executor) -> None:
     assert result.rule in which.rules, result.failure
     with lives(which):
         assert run(result.plan.seed).failure is None
+
+
+def failed_rules(name: str, seeds: Sequence[int]) -> list[str]:
+    with mutated(name):
+        return [run(seed).rule for seed in seeds]
+
+
+@pytest.mark.suite("mutations")
+def test_many_seeds_of_a_sample_find_a_stale_sync(sources: Executor) -> None:
+    """Otherwise a sample without a failure would say little about the proof of leadership."""
+    rules = sources.submit(failed_rules, "check no quorum", sample(20, "1")).result()
+    assert rules.count("syncs") >= 4
 
 
 def test_every_mutation_has_a_case() -> None:

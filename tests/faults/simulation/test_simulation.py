@@ -16,6 +16,7 @@ from tests.faults.simulation.plan import (
     EDITED,
     FLUSHED,
     GENTLE,
+    LATE,
     LIMPING,
     MARKED,
     OPERATED,
@@ -111,7 +112,8 @@ def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
 def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     """Also while disks stall and links are saturated, among all other faults."""
     counts: Counter[str] = Counter()
-    for seed in range(OPERATED, OPERATED + 20):
+    with_old_volumes = (40043, 40073, 40091)
+    for seed in (*range(OPERATED, OPERATED + 20), *with_old_volumes):
         result = run(seed)
         assert result.failure is None, f"seed {seed}: {result.failure}"
         counts += result.counts
@@ -187,7 +189,7 @@ def test_connections_outlast_roles() -> None:
 def test_observers_serve_old_data() -> None:
     counts: Counter[str] = Counter()
     for seed in (
-        *range(STALE, STALE + 10),
+        *range(STALE, STALE + 18),
         *seeds_with("cut_observer", 4),
         *seeds_with("slow_observer", 4),
     ):
@@ -230,6 +232,16 @@ def test_servers_may_be_ahead_of_their_disks() -> None:
     assert {one.plan.seed: one.failure for one in results if one.failure} == {}
     for role in ("LEADING", "FOLLOWING", "OBSERVING"):
         assert any(one.counts[f"delivered ahead of the disk:{role}"] for one in results)
+
+
+def test_replaced_leaders_are_asked_and_sessions_are_claimed() -> None:
+    results = [run(seed) for seed in range(LATE, LATE + 20)]
+    assert {one.plan.seed: one.failure for one in results if one.failure} == {}
+    met = (
+        *(f"asked under a deposed leader:{role}" for role in ("LEADING", "FOLLOWING", "OBSERVING")),
+        *("deposed leaders with a pending reconfiguration", "claims accepted", "claims declined"),
+    )
+    assert [what for what in met if not any(one.counts[what] for one in results)] == []
 
 
 def test_the_plans_are_of_every_kind() -> None:

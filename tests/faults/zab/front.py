@@ -23,6 +23,7 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
+from zkd.zab.sessions.resumption import NO_CLAIM, is_outdated
 from zkd.zab.sessions.tracker import SessionTracker
 
 if TYPE_CHECKING:
@@ -55,6 +56,7 @@ class Front:
         self.grace_ms = 0
         self._tracker: SessionTracker | None = None
         self._owners: dict[int, object] = {}
+        self._moved_zxids: dict[int, int] = {}
         self._batch: list[Txn] = []
         self._next: list[i.Input] = []
         self._waiting: deque[tuple[int, int]] = deque()
@@ -70,7 +72,7 @@ class Front:
             node = self.node
             tick = node.group.settings.tick_ms
             self._tracker = SessionTracker(tick, dict(self.known), node.clock_ms)
-            self._owners = {}
+            self._owners, self._moved_zxids = {}, {}
 
     def ends(self) -> None:
         """The role, or this life of the server."""
@@ -149,12 +151,17 @@ class Front:
 
     # ---- the leader
 
-    def _take_over(self, session: int, owner: object) -> bool:
+    def _take_over(self, session: int, owner: object, claim_zxid: int = NO_CLAIM) -> bool:
         assert self._tracker is not None
+        is_old = is_outdated(claim_zxid, self._moved_zxids.get(session, 0))
+        if is_old and self._owners.get(session) != owner:
+            self.node.group.count("claims declined")
+            return False
         if not self._tracker.touch(session, self.node.clock_ms):
             return False
         self._tracker.create(session, self._tracker.timeout_of(session), self.node.clock_ms)
         self._owners[session] = owner
+        self._moved_zxids[session] = self.node.peer.state.positions.received
         return True
 
     def _check(self, session: int, owner: object) -> int:
@@ -221,7 +228,7 @@ class Front:
                 self._prepare(output.conn, output.session, output.cxid, output.op, output.body)
         elif isinstance(output, o.RevalidateAsked):
             if self._tracker is not None:
-                valid = self._take_over(output.session, output.conn)
+                valid = self._take_over(output.session, output.conn, output.claim_zxid)
                 self._next.append(i.RevalidateAnswer(output.conn, output.session, valid))
         elif isinstance(output, o.Touched):
             for session, timeout_ms in output.sessions:

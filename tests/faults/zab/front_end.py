@@ -82,6 +82,10 @@ class Connection:
     asked_ms: int = 0
     heard_ms: int = 0
     answered_ms: int = 0
+    claiming: bool = False
+    """Its claim is under way."""
+    claimed: bool = False
+    confirmed: bool = False
     granted: bool = False
     resuming: bool = False
     owns_lock: bool = False
@@ -134,9 +138,23 @@ class FrontEnd:
             self.group.ledger.relayed.add(session)
         if connection.returns:
             self._leases.wait(connection.number, connection.timeout_ms)
+            if self._may_claim(session):
+                connection.claiming = True
+                self._revalidate(connection, self.zxid)
+                self._sync(partial(self._claim_settled, connection))
         else:
             self._admitted.append(connection.number)
         self.wake()
+
+    def _may_claim(self, session: int) -> bool:
+        is_known = self.phase is Phase.SERVING and session in self.peer.known
+        return is_known and self.node.peer.may_claim()
+
+    def _claim_settled(self, connection: Connection) -> None:
+        connection.claiming = False
+        if connection.confirmed:
+            self._admitted.append(connection.number)
+            self.wake()
 
     def answers(self, session: int) -> bool:
         """Whether a client of this session gets replies now."""
@@ -350,6 +368,11 @@ class FrontEnd:
     def _admit(self, connection: Connection) -> None:
         if connection.local:
             self._grant(connection)
+        elif connection.claiming:
+            connection.confirmed = True
+        elif connection.claimed and connection.session in self.peer.known:
+            self.group.count("claims accepted")
+            self._grant(connection)
         elif connection.returns:
             self._revalidate(connection)
             self._settle(connection)
@@ -443,16 +466,18 @@ class FrontEnd:
         if self._is_open(connection):
             self._drain(connection)
 
-    def _revalidate(self, connection: Connection) -> None:
+    def _revalidate(self, connection: Connection, claim_zxid: int = resumption.NO_CLAIM) -> None:
         self._revalidating.setdefault(connection.session, deque()).append(connection)
-        self.peer.revalidate(connection.session, connection.timeout_ms)
+        self.peer.revalidate(connection.session, connection.timeout_ms, claim_zxid)
 
     def has_asked(self, session: int) -> bool:
         return bool(self._revalidating.get(session))
 
     def revalidated(self, session: int, *, valid: bool) -> None:
         connection = self._revalidating[session].popleft()
-        if not valid:
+        if connection.claiming:
+            connection.claimed = valid
+        elif not valid:
             self._close(connection, "session ended")
 
     def refused_by_relay(self, session: int) -> None:

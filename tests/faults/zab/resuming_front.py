@@ -24,6 +24,7 @@ from zkd.zab.inputs import Txn
 from zkd.zab.leading import observer_master
 from zkd.zab.learning.learner import Learner
 from zkd.zab.sessions.leases import GRACE_MS
+from zkd.zab.sessions.resumption import NO_CLAIM
 
 if TYPE_CHECKING:
     from tests.faults.zab.node import Node
@@ -80,11 +81,11 @@ class ResumingFront(LeasedFront):
     def forward_sync(self, tag: int) -> None:
         self._submit(i.Sync(tag, request(0, 0, Op.SYNC, b"/")))
 
-    def revalidate(self, session: int, timeout_ms: int) -> None:
+    def revalidate(self, session: int, timeout_ms: int, claim_zxid: int = NO_CLAIM) -> None:
         if self._tracker is not None:
             self.front_end.revalidated(session, valid=self._take_over(session, HERE))
         else:
-            self._submit(i.Revalidate(session, timeout_ms))
+            self._submit(i.Revalidate(session, timeout_ms, claim_zxid))
 
     def report(self, tag: int) -> None:
         self._next.append(i.ReportSessions(tag))
@@ -103,7 +104,7 @@ class ResumingFront(LeasedFront):
             if isinstance(event, i.Forward) and not self._has_come_here(event):
                 self._next.append(event)
         elif isinstance(event, i.Revalidate):
-            self._take_over(event.session, link.id)
+            self._take_over(event.session, link.id, event.claim_zxid)
         else:
             self._prepare(link.id, *read_request(event.requests[0][0]))
 

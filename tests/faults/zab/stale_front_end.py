@@ -85,6 +85,9 @@ class StaleFrontEnd(FrontEnd):
     def _is_spared(self, session: int) -> bool:
         return self.node.clock_ms < self._spared.get(session, 0)
 
+    def _may_claim(self, session: int) -> bool:
+        return super()._may_claim(session) and not self._is_spared(session)
+
     def connect(self, connection: Connection) -> None:
         super().connect(connection)
         if self.phase is Phase.WAITING:

@@ -17,15 +17,19 @@ from tests.harness.waiting import until
 from zkd.base.bus.messages import (
     ACCEPT,
     ATTACHED,
+    CLAIM,
     DENIED,
     GONE,
     HOLD,
     NEW_SESSION,
     READ_ONLY,
+    REATTACH,
     RESUMED,
     SESSION_CLOSED,
     AnswersMessage,
     CloseConnMessage,
+    ConfirmedMessage,
+    ConfirmMessage,
     DurableMessage,
     EpochsMessage,
     InstalledMessage,
@@ -179,6 +183,22 @@ def local_client(member: Member, session: int, timeout_ms: int) -> tuple[wire.Wi
     member.send(FRONTEND, AnswersMessage(member.incarnation, member.seq, [attached]))
     assert client.receive()
     return client, number
+
+
+def test_a_returning_client_is_claimed_before_its_confirmation(member: Member, tree: Tree) -> None:
+    member.follow(1)
+    first, _ = attach(member, tree)
+    client = wire.Wire(member.port)
+    try:
+        client.send(wire.connect_request(session=SESSION, password=PASSWORD, timeout_ms=30_000))
+        number, _, _, payload = member.request(CLAIM)
+        assert tuple(payload) == (SESSION, PASSWORD, 30_000, tree.zxid)
+        asked = member.expect(ConfirmMessage, where=lambda message: message.returning)
+        member.send(FRONTEND, ConfirmedMessage(asked.asked_ms, 0))
+        assert member.request(REATTACH)[0] == number
+    finally:
+        client.drop()
+        first.drop()
 
 
 def test_a_client_that_may_have_given_up_is_not_taken_into_the_next_role(member: Member) -> None:

@@ -144,23 +144,26 @@ def test_a_leader_that_stays_a_voter_stays_leader_although_others_are_ahead(lead
 
 
 def test_a_learners_sync_is_answered_between_the_commits_before_and_after_it(leader):
+    leader.handlers[1].side = None
     leader.broadcast.sync(1, 0)
     for conn in (2, None, 1, 2):
         leader.propose()
         leader.broadcast.sync(conn, 7)
     leader.commit(E + 3, (1, 2))
     assert leader.taken() == [synced(1), *commits(1, 1), synced(2), *commits(2, 3)]
-    assert leader.answer(1, 1) == check(2, E + 4), "the commit of its own zxid proves nothing"
+    pings = [(conn, Kind.PING, E + 4, None) for conn in (1, 2)]
+    assert leader.answer(1, 1) == pings, "the commit of its own zxid proves nothing"
     assert leader.answer(1, 2) == [synced(1)], "a learner does not wait for the leader's disk"
 
 
 def test_a_report_is_confirmed_by_a_check_that_began_after_it(leader):
+    leader.learners.sides[14] = leader.handlers[4]
     leader.broadcast.report(None, 7)
     assert leader.taken() == check(1)
-    leader.broadcast.report(SIDE, 8), leader.broadcast.report(99, 9)
+    leader.broadcast.report(14, 8), leader.broadcast.report(99, 9)
     assert leader.taken() == leader.answer(4, 1) == []
     assert leader.answer(1, 1) == [*check(2), o.Confirmed(7)]
-    assert leader.answer(2, 2) == [synced(SIDE, 8)]
+    assert leader.answer(2, 2) == [synced(14, 8)]
 
 
 def test_a_voter_that_is_connected_as_an_observer_proves_no_quorum(leader):

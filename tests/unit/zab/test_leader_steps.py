@@ -470,8 +470,9 @@ def test_requests_are_answered_on_the_connection_that_has_brought_them():
     assert leader.do(role.sync, 99, 0) == []
     role.learners.accepted(SIDE)
     outputs = leader.hear(SIDE, (Kind.SIDE, 0, role.handlers[1].side_offer()), (Kind.PING, 7))
-    assert outputs == [(SIDE, Kind.QUORUM_CHECK, 1)]
-    assert leader.hear(SIDE, (Kind.QUORUM_CHECK, 1)) == [(SIDE, Kind.SYNC, 7)]
+    assert outputs == [(SIDE, Kind.SYNC, 7)]
+    assert leader.do(role.report, None, 8) == [(SIDE, Kind.QUORUM_CHECK, 1)]
+    assert leader.hear(SIDE, (Kind.QUORUM_CHECK, 1)) == [o.Confirmed(8)]
 
 
 def test_a_packet_counts_as_a_heartbeat_and_sends_one_that_is_due():

@@ -65,8 +65,10 @@ def test_a_report_on_a_side_connection_waits_for_no_proposal() -> None:
     hand.propose(b"large")
     outputs = hand.packets(SIDE, packet(Kind.PING, 5, touches({9: 4000})))
     assert outputs[0] == o.Touched(MAIN, [(9, 4000)])
+    assert (sent(outputs, SIDE), sent(outputs, MAIN)) == ([(Kind.SYNC, 5)], [])
+    outputs = hand.feed(i.ReportSessions(7))
     assert (sent(outputs, SIDE), sent(outputs, MAIN)) == ([(Kind.QUORUM_CHECK, 1)], [])
-    assert sent(hand.packets(SIDE, packet(Kind.QUORUM_CHECK, 1)), SIDE) == [(Kind.SYNC, 5)]
+    assert hand.packets(SIDE, packet(Kind.QUORUM_CHECK, 1)) == [o.Confirmed(7)]
 
 
 def test_a_side_connection_that_was_not_offered_is_closed_and_no_other() -> None:

@@ -53,6 +53,9 @@ NEW_SESSION: Final = -10
 """The request code for creating a session; payload = (timeout_ms, identities)."""
 REATTACH: Final = -20
 """The request code to resume a session; payload = (session, password, timeout_ms, identities)."""
+CLAIM: Final = -24
+"""The request code that announces a REATTACH, so that a follower can ask its leader early; payload
+= (session, password, timeout_ms, the front-end's applied zxid). It has no answer."""
 IDENTITIES: Final = -21
 """The request code for a change of a connection's identities; payload = the new identities."""
 CLIENT_SESSION: Final = -23

@@ -8,11 +8,12 @@ durable here. It delivers that only when it has logged it, so its own disk compl
 that disk is slow, COMMITPOINT shows the follower what a quorum has logged without it.
 
 A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
-followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
-numbered quorum check: QUORUM_CHECK, or else PING, which Apache's learners answer in
-order. A report of session activity needs the same check, but waits for no commit.
+followed it since the sync was made. A follower that forms a quorum with the leader proves that by
+its request. Otherwise the proof is the commit of a later proposal, or the answers to a numbered
+quorum check: QUORUM_CHECK, or else PING, which Apache's learners answer in order. A report of
+session activity needs the same proof, but waits for no commit.
 
-Source: `Leader.java`; docs/development/quorum-protocol.md 8, and zab.md for early commits.
+Source: `Leader.java`; docs/development/quorum-protocol.md 8, and zab.md for both arguments.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from zkd.base.jute.quorum import Kind
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.zab.electing.votes import Vote
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory
@@ -37,6 +38,7 @@ from zkd.zab.zxid import COUNTER_MAX, epoch_of, start_of, text
 
 CUT_OFF_TIMEOUTS: Final = 2
 """A leader steps down if a quorum of followers is silent for this many heartbeat timeouts."""
+SYNC_ANSWER: Final[Packet] = (Kind.SYNC, 0, None, None)
 
 
 class AwaitingQuorum:
@@ -65,7 +67,8 @@ class Broadcast:
         self._early: dict[int | None, int] = {}
         """By server ID: a follower's last early commit. An entry outlasts the connection."""
 
-        self.syncs: list[AwaitingQuorum] = []
+        self.syncs: deque[AwaitingQuorum] = deque()
+        """The syncs for which no follower has vouched. The others wait in their handlers."""
         self._reports: deque[AwaitingQuorum] = deque()
         self._check = 0
         """The number of the last check whether a quorum still follows this leader."""
@@ -178,14 +181,25 @@ class Broadcast:
             self._answer_syncs()
 
     def _send_missing_commits(self, followers: list[LearnerHandler], last: int) -> None:
-        """Send each of these followers the COMMITs up to `last` that it has not been sent."""
+        """Send each of these followers the COMMITs up to `last` that it has not been sent. A sync
+        for which it has vouched is answered right behind the COMMIT that the sync awaits."""
+        out = self._state.out
         conns_from: dict[int, list[int]] = {}
         for handler in followers:
-            first = max(self.committed, self._early.get(handler.sid, 0)) + 1
+            first = self._last_commit_sent(handler) + 1
+            while handler.syncs and handler.syncs[0] <= last:
+                awaited = handler.syncs.popleft()
+                if first <= awaited:
+                    out.append(SendCommits([handler.conn], first, awaited))
+                    first = awaited + 1
+                handler.send(SYNC_ANSWER)
             if first <= last:
                 conns_from.setdefault(first, []).append(handler.conn)
         for first, conns in conns_from.items():
-            self._state.out.append(SendCommits(conns, first, last))
+            out.append(SendCommits(conns, first, last))
+
+    def _last_commit_sent(self, handler: LearnerHandler) -> int:
+        return max(self.committed, self._early.get(handler.sid, 0))
 
     def _commit_reconfiguration(self, zxid: int) -> Vote | None:
         """Commit the reconfig at `zxid`. Returns the vote for the next leader, if it changes."""
@@ -199,6 +213,7 @@ class Broadcast:
         for handler in learners.forwarding(observers=True):
             handler.send((Kind.INFORM_AND_ACTIVATE, zxid, data, None))
         self.committed = self._followed = zxid
+        self._send_missing_commits(learners.forwarding(observers=False), zxid)  # only answers syncs
         state.activate()
         state.commit(zxid)
         self.deliver()
@@ -226,13 +241,17 @@ class Broadcast:
         if logged <= self.committed or state.last_seen.version > state.committed.version:
             return
         for handler in self._learners.in_phase(HandlerPhase.LIVE):
-            sid = handler.sid
-            if sid is None or not handler.takes_early_commits or handler.observer:
-                continue
-            if all(verifier.contains_quorum({state.sid, sid}) for verifier in state.verifiers):
+            if handler.takes_early_commits and self._completes_quorum(handler):
                 last = min([logged] + [one.zxid for one in self.syncs if one.conn == handler.conn])
                 self._send_missing_commits([handler], last)
-                self._early[sid] = last
+                self._early[handler.sid] = last
+
+    def _completes_quorum(self, handler: LearnerHandler) -> bool:
+        """Whether a learner is a follower, and with this leader a quorum of every configuration."""
+        state, sid = self._state, handler.sid
+        if sid is None or handler.observer:
+            return False
+        return all(verifier.contains_quorum({state.sid, sid}) for verifier in state.verifiers)
 
     def settle_early_commits(self, handler: LearnerHandler) -> bool:
         """Commit what a returning learner may have delivered ahead of this leader, so that its
@@ -254,14 +273,29 @@ class Broadcast:
     def sync(self, conn: int | None, tag: int) -> None:
         """Answer a client's sync() once all present proposals are committed and a quorum has shown
         that it still follows. `conn`: the forwarding learner; None for this server's client."""
-        self.syncs.append(AwaitingQuorum(self.proposed, self._check + 1, conn, tag))
-        self.ask_quorum()
+        handler = None if conn is None else self._learners.handlers[conn]
+        if handler is not None and self._vouches(handler):
+            handler.syncs.append(self.proposed)
+            self._send_missing_commits([handler], self._last_commit_sent(handler))
+        else:
+            self.syncs.append(AwaitingQuorum(self.proposed, self._check + 1, conn, tag))
+            self.ask_quorum()
 
     def report(self, side: int | None, tag: int) -> None:
         """Confirm report `tag` of active sessions once a quorum shows that it still follows.
         `side`: the reporting learner's second connection; None for this server's own report."""
-        self._reports.append(AwaitingQuorum(self.proposed, self._check + 1, side, tag))
-        self.ask_quorum()
+        handler = None if side is None else self._learners.sides.get(side)
+        if handler is not None and self._vouches(handler):
+            self._confirm(side, tag)
+        else:
+            self._reports.append(AwaitingQuorum(self.proposed, self._check + 1, side, tag))
+            self.ask_quorum()
+
+    def _vouches(self, handler: LearnerHandler) -> bool:
+        """Whether a learner's request proves that a quorum followed this leader when it was made.
+        A follower without a side connection must see a check before each answer: it would take
+        this server for Apache ZooKeeper, and send PINGs that pass for answers to later checks."""
+        return handler.side is not None and self._completes_quorum(handler)
 
     def ask_quorum(self) -> None:
         """Check that a quorum still follows, on behalf of the waiting syncs and session reports,
@@ -300,26 +334,33 @@ class Broadcast:
     def _answer_syncs(self) -> None:
         delivered = max(self._state.positions.delivered, start_of(self._epoch))
         answered = self._quorum_answered()
-        waiting: list[AwaitingQuorum] = []
-        for sync in self.syncs:
-            committed = sync.zxid <= (delivered if sync.conn is None else self.committed)
+        syncs = self.syncs
+        undelivered: list[AwaitingQuorum] = []
+        while syncs:
+            sync = syncs[0]
             proven = sync.check <= answered or sync.zxid < self._followed
-            if not committed or not proven:
-                waiting.append(sync)
-            elif sync.conn is None:
+            if sync.zxid > self.committed or not proven:
+                break  # later syncs wait for at least as much
+            syncs.popleft()
+            if sync.conn is not None:
+                self._learners.send(sync.conn, SYNC_ANSWER)
+            elif sync.zxid <= delivered:
                 self._state.out.append(Synced(sync.tag, sync.zxid))
             else:
-                self._learners.send(sync.conn, (Kind.SYNC, 0, None, None))
-        self.syncs = waiting
+                undelivered.append(sync)
+        syncs.extendleft(reversed(undelivered))
 
     def _confirm_reports(self, answered: int) -> None:
-        out, reports = self._state.out, self._reports
+        reports = self._reports
         while reports and reports[0].check <= answered:
             report = reports.popleft()
-            if report.conn is None:
-                out.append(Confirmed(report.tag))
-            elif report.conn in self._learners.sides:
-                out.append(SendPackets(report.conn, ((Kind.SYNC, report.tag, None, None),)))
+            self._confirm(report.conn, report.tag)
+
+    def _confirm(self, side: int | None, tag: int) -> None:
+        if side is None:
+            self._state.out.append(Confirmed(tag))
+        elif side in self._learners.sides:
+            self._state.out.append(SendPackets(side, ((Kind.SYNC, tag, None, None),)))
 
     # ---- signs of life
 

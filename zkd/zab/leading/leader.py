@@ -149,7 +149,7 @@ class Leader:
 
     @property
     def pending_syncs(self) -> int:
-        return len(self.broadcast.syncs)
+        return len(self.broadcast.syncs) + sum(len(one.syncs) for one in self.handlers.values())
 
     @property
     def in_discovery(self) -> bool:
@@ -370,7 +370,7 @@ class Leader:
             handler.ping_answered()
             self.broadcast.ask_quorum()
         elif kind == Kind.REVALIDATE:
-            self.state.out.append(RevalidateAsked(handler.conn, *read_revalidate(data)))
+            self.state.out.append(RevalidateAsked(handler.conn, *read_revalidate(data), zxid))
         elif kind == Kind.HAND_OVER and data is not None:  # an operator's request at that learner
             self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
         elif kind == Kind.HAND_OVER:

@@ -35,6 +35,7 @@ from zkd.zab.leading.synchronize import Decision, decide
 from zkd.zab.outputs import RolledBack, SendHistory, SendPackets, SendSnapshot, Stranger, Warned
 from zkd.zab.progress import position
 from zkd.zab.sessions.keys import key_packet, read_stated
+from zkd.zab.sessions.resumption import TAKES_CLAIMS
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import is_new_epoch, start_of, text
 
@@ -130,6 +131,8 @@ class LearnerHandler:
         """The learner is known to have received everything up to this zxid."""
         self.answered = 0
         """The number of the leader's last "do you still follow?" query that has its answer."""
+        self.syncs: deque[int] = deque()
+        """For each sync for which this follower has vouched: the zxid whose COMMIT it awaits."""
         self.pings: deque[PendingPing] = deque()
         self._shortest_ms: int | None = None
         """The shortest round trip of a PING, which is the learner's distance."""
@@ -344,7 +347,7 @@ class LearnerHandler:
         connection for pings. None if side connections are turned off."""
         if not self._state.settings.side_connections:
             return None
-        return f"side {self._state.current} {self.sid} {self.conn}".encode()
+        return f"side {self._state.current} {self.sid} {self.conn}".encode() + TAKES_CLAIMS
 
     # ---- broadcast
 

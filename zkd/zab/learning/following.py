@@ -22,6 +22,7 @@ from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.handover import PROBES, SuccessorProbe
 from zkd.zab.leading.observer_master import HERE, ObserverMaster
 from zkd.zab.learning.reports import FOR_REPORTS, ForwardedSync, SessionReports, Upstream
+from zkd.zab.sessions.resumption import NO_CLAIM, TAKES_CLAIMS
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of
 
@@ -58,6 +59,7 @@ class Following:
         self._observer = observer
         self._via_relay = via_relay
         self._early_commits = early_commits
+        self._leader_takes_claims = offer is not None and offer.endswith(TAKES_CLAIMS)
         self.upstream = upstream
         self.reports = SessionReports(state, upstream, offer, observer=observer)
         self.master: ObserverMaster | None = None
@@ -133,10 +135,15 @@ class Following:
     def sync(self, tag: int, data: bytes, authinfo: Authinfo) -> None:
         self.upstream.send_sync((Kind.REQUEST, -1, data, authinfo), None, tag)
 
-    def revalidate(self, session: int, timeout_ms: int) -> None:
+    def may_claim(self) -> bool:
+        """Whether the leader checks claims, and this link carries only this server's clients."""
+        return self._leader_takes_claims and not self._observer and self.master is None
+
+    def revalidate(self, session: int, timeout_ms: int, claim_zxid: int = NO_CLAIM) -> None:
         if self.master is not None:
             self.master.revalidates(session, HERE)
-        self.upstream.send((Kind.REVALIDATE, -1, quorum.revalidate(session, timeout_ms), None))
+        data = quorum.revalidate(session, timeout_ms)
+        self.upstream.send((Kind.REVALIDATE, claim_zxid, data, None))
 
     def received(self, packet: Packet) -> None:
         """Handle a leader's packet that neither extends the log nor ends the role."""

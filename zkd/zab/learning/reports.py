@@ -8,8 +8,9 @@ the answer to a sync behind that PING. The rules of the other server then apply:
 
 - Apache ZooKeeper takes a PING at any time. It answers a sync without asking a quorum.
 - zkd checks its quorum by PINGs and counts the answers, so a follower must not send it a PING
-  unasked. It answers a sync only after a PING or a proposal, so an answer without either shows that
-  the leader does not count PINGs. Until then, the sync provokes the PING that carries the report.
+  unasked. It answers this learner's sync only after a PING or a proposal, so an answer without
+  either shows that the leader does not count PINGs. Until then, the sync provokes the PING that
+  carries the report.
 - An observer master of either kind holds the touch table until its leader's next PING.
 
 A relay states in each confirmation how late its own confirmation was.

@@ -26,6 +26,10 @@ NO_REQUEST: Final = -1
 """A result of `answered`: the transaction answers none of the requests."""
 UNKNOWN: Final = -2
 """A result of `answered`: the transaction answers a write, but an earlier write has no answer."""
+NO_CLAIM: Final = -1
+"""The zxid in a revalidation that the leader must not decline."""
+TAKES_CLAIMS: Final = b" claims"
+"""The end of the offer of a side connection from a leader that checks the zxid of a claim."""
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
@@ -58,6 +62,13 @@ def must_revalidate(earlier_epoch: int, epoch: int) -> bool:
     """Whether a member must revalidate its sessions after reconnecting to a leader. In the same
     epoch, the leader still assigns them to the member's old connection; a new leader does not."""
     return epoch == earlier_epoch
+
+
+def is_outdated(claim_zxid: int, moved_zxid: int) -> bool:
+    """Whether a claim may be older than its session's last move, so that the leader must decline
+    it. `claim_zxid`: what the follower had applied while the client was there. `moved_zxid`: the
+    leader's last zxid at the move, or 0 if there was none."""
+    return 0 < claim_zxid <= moved_zxid
 
 
 def is_fenced(earlier_epoch: int, epoch: int, *, local: bool, relayed: bool) -> bool:

@@ -185,14 +185,14 @@ class Member:
         self.bus.take("frontend 1")
         return leader
 
-    def learn(self) -> LearnerRole:
-        """Server 3 leads."""
+    def learn(self, offer: bytes | None = None) -> LearnerRole:
+        """Server 3 leads, and makes this offer of a side connection."""
         self.hand.learn(3)
         self.hand.packets(1, leader_info(1))
         self.hand.disk()
         self.hand.packets(1, bare(Kind.DIFF, 0), new_leader(1))
         self.hand.disk()
-        self.hand.packets(1, bare(Kind.UP_TO_DATE))
+        self.hand.packets(1, (Kind.UP_TO_DATE, -1, offer, None))
         assert self.hand.peer.serving
         self._begin()
         learner = self.roles.learner()

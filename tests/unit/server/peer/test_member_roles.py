@@ -176,7 +176,8 @@ def test_a_leader_tells_its_learners_before_it_begins_long_work(member: Member) 
     state = member.hand.peer.state
     state.settings = replace(state.settings, side_connections=True, heartbeat_timeout_ms=1000)
     member.lead()
-    member.driver.feed(i.Accepted(2), i.Received(2, [(Kind.SIDE, 0, b"side 1 3 1", None), OPENING]))
+    side = (Kind.SIDE, 0, b"side 1 3 1 claims", None)
+    member.driver.feed(i.Accepted(2), i.Received(2, [side, OPENING]))
     tree, session = member.parts.validator.tree, 3 << 56 | 5
     assert tree is not None
     seen = []

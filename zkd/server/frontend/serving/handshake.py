@@ -14,7 +14,14 @@ from functools import partial
 from struct import Struct
 from typing import Final
 
-from zkd.base.bus.messages import NEW_SESSION, READ_ONLY, REATTACH, RecalledMessage, RecallMessage
+from zkd.base.bus.messages import (
+    CLAIM,
+    NEW_SESSION,
+    READ_ONLY,
+    REATTACH,
+    RecalledMessage,
+    RecallMessage,
+)
 from zkd.base.jute.protocol import Op
 from zkd.config import Config
 from zkd.server.frontend.connections import replies, states
@@ -183,6 +190,9 @@ class Handshakes:
         elif self._from_peer.alone or self._grant.writes == READ_ONLY:
             self._reattach(client)
         else:
+            if not has_closed(client.transport):
+                claim = (session, client.password, timeout_ms, self._applied.zxid)
+                self._to_peer.ask(client, 0, CLAIM, claim)
             self._renewals.wait(client, session, timeout_ms, partial(self._reattach, client))
             self._wait(client)
 

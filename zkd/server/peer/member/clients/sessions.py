@@ -24,10 +24,33 @@ from zkd.server.peer.sessions import (
 )
 from zkd.zab.sessions.leases import GRACE_MS
 from zkd.zab.sessions.local_sessions import LocalSessions
+from zkd.zab.sessions.resumption import is_outdated
 
 CROWD: Final = 0
 """The session ID by which a learner reports clients that wait for TLS handshakes. No session has
 it, so Apache ZooKeeper ignores it."""
+
+
+class Claim:
+    """A follower's attempt to take a session over for a handshake that awaits its confirmation."""
+
+    def __init__(self, launch: int, number: int) -> None:
+        self.handshake = (launch, number)
+        """The front-end, and its number of the connection."""
+        self._accepted: bool | None = None
+        self._then: Callable[[bool], None] | None = None
+
+    def settle(self, accepted: bool) -> None:
+        self._accepted = accepted
+        if self._then is not None:
+            self._then(accepted)
+
+    def when_settled(self, then: Callable[[bool], None]) -> None:
+        """Call `then` with whether the leader has accepted the claim, as soon as that is known."""
+        if self._accepted is None:
+            self._then = then
+        else:
+            then(self._accepted)
 
 
 class MemberSessions(SessionTable):
@@ -85,6 +108,10 @@ class MemberSessions(SessionTable):
         """The timeouts of the sessions of this learner's own clients."""
         self.table: dict[int, int] = {}
         """The timeouts of the sessions that were active since the last report to the leader."""
+        self.claims: dict[int, Claim] = {}
+        """On a follower: each session's last claim, until the session gets a connection or ends."""
+        self._moved_zxids: dict[int, int] = {}
+        """On the leader: its last zxid at each session's last move to another connection."""
         older, self._before_read_only = self._before_read_only, None
         known, now_ms = self.known(), int(monotonic() * 1000)
         for session in list(self.local.tracker):
@@ -134,6 +161,20 @@ class MemberSessions(SessionTable):
             self.tracker.create(session, timeout_ms, now_ms)
         return True, old if isinstance(old, Conn) else None
 
+    def moves(self, session: int, zxid: int) -> None:
+        """Record that a session is taken over after the leader has prepared `zxid`."""
+        if session in self.owners:
+            self._moved_zxids[session] = zxid
+
+    def declines(self, session: int, learner: int, claim_zxid: int) -> bool:
+        """Return whether a learner's claim could take the session from a later connection."""
+        is_old = is_outdated(claim_zxid, self._moved_zxids.get(session, 0))
+        return is_old and self.owners.get(session) != LearnerOwner(learner)
+
+    def close(self, session: int) -> None:
+        super().close(session)
+        self._moved_zxids.pop(session, None)
+
     def heard_by_learner(self, sessions: Sequence[tuple[int, int]], now_s: float) -> None:
         """Touch the sessions, given as (ID, timeout), that a learner reports as active."""
         now_ms = int(now_s * 1000)
@@ -171,6 +212,7 @@ class MemberSessions(SessionTable):
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
         """On a learner, make `conn` the session's owner, and mark the session as active."""
         self._spared.pop(session, None)
+        self.claims.pop(session, None)
         self.owners[session] = conn
         self.timeouts[session] = self.table[session] = timeout_ms
 
@@ -192,6 +234,7 @@ class MemberSessions(SessionTable):
         """On a learner, forget a session because it was closed or its client disconnected."""
         self.owners.pop(session, None)
         self.timeouts.pop(session, None)
+        self.claims.pop(session, None)
 
     def end_local(self, session: int) -> None:
         self.local.close(session)

@@ -124,6 +124,8 @@ class LeaderRole(Primary):
     def handle_connection(
         self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any
     ) -> None:
+        if op == messages.REATTACH:
+            self._sessions.moves(payload[0], self.validator.zxid)
         if op not in local_clients.OWN:
             super().handle_connection(link, number, xid, op, payload)
             return
@@ -301,6 +303,10 @@ class LeaderRole(Primary):
         self.validator.prefetch(writes)
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
+        if self._sessions.declines(asked.session, asked.conn, asked.claim_zxid):
+            self._driver.feed(RevalidateAnswer(asked.conn, asked.session, False))
+            return
+        self._sessions.moves(asked.session, self.validator.zxid)
         valid, old = self._sessions.revalidate(
             asked.session, asked.timeout_ms, asked.conn, monotonic()
         )

@@ -21,7 +21,7 @@ from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.member.clients import local_clients
 from zkd.server.peer.member.clients.local_clients import LocalClients
 from zkd.server.peer.member.clients.service import ClientService
-from zkd.server.peer.member.clients.sessions import MemberSessions
+from zkd.server.peer.member.clients.sessions import Claim, MemberSessions
 from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.role import PeerRole
@@ -33,7 +33,7 @@ from zkd.tree.state import Applied
 from zkd.zab.inputs import Forward, Revalidate, Sync
 from zkd.zab.learning.reports import SYNC_REQUEST
 from zkd.zab.outputs import Revalidated, Synced, Touched
-from zkd.zab.sessions.resumption import has_moved
+from zkd.zab.sessions.resumption import NO_CLAIM, has_moved
 
 Request = tuple[bytes, tuple[tuple[str, str], ...] | None]
 TXN: Final = 0
@@ -235,6 +235,8 @@ class LearnerRole(PeerRole):
             sessions.own(session, timeout_ms, link.add(number, session, identities))
             results = (session, timeout_ms, password)
             self._ask(link, number, session, 0, timeout_ms.to_bytes(4, "big"), results)
+        elif op == messages.CLAIM:
+            self._claim(link, number, *payload)
         elif op == messages.REATTACH:
             self._reattach(link, number, *payload)
         elif op == messages.CLIENT_SESSION:
@@ -282,6 +284,28 @@ class LearnerRole(PeerRole):
         line.append(Waiting(ANSWER, xid, link.launch, number, answer))
         self._settle(line, session, self._last_logged())
 
+    def _claim(
+        self,
+        link: FrontEndLink,
+        number: int,
+        session: int,
+        password: bytes,
+        timeout_ms: int,
+        applied: int,
+    ) -> None:
+        """Try to take a session over while its handshake still awaits the leader's confirmation.
+        See docs/development/elections.md, "A client that returns"."""
+        sessions, core = self._sessions, self._driver.core
+        if core is None or not core.may_claim() or session in sessions.owners:
+            return
+        if (
+            applied > 0
+            and session in sessions.known()
+            and sessions.password_fits(session, password)
+        ):
+            claim = sessions.claims[session] = Claim(link.launch, number)
+            self._take_over(session, sessions.clamp(timeout_ms), claim.settle, applied)
+
     def _reattach(
         self,
         link: FrontEndLink,
@@ -302,15 +326,41 @@ class LearnerRole(PeerRole):
             return
         timeout_ms = sessions.clamp(timeout_ms)
         self._metrics.revalidation_sent()
+
+        def attach(valid: bool) -> None:
+            self._attach(conn, timeout_ms, old, valid=valid)
+
+        def proceed(claimed: bool) -> None:
+            if claimed:
+                attach(True)
+            elif link.conns.get(number) is conn:
+                self._take_over(session, timeout_ms, attach, NO_CLAIM)
+
+        claim = sessions.claims.pop(session, None)
+        if claim is not None and claim.handshake == (link.launch, number):
+            claim.when_settled(proceed)
+        else:
+            proceed(False)
+
+    def _take_over(
+        self, session: int, timeout_ms: int, then: Callable[[bool], None], claim_zxid: int
+    ) -> None:
+        """Ask the leader to make this server a session's owner, and call `then` with its answer."""
         # Clients reuse xids, so the writes of the earlier connection have to complete first.
         answers: list[bool] = []
-        self.revalidate(session, timeout_ms, answers.append)
-        self.barrier(lambda _: self._attach(conn, timeout_ms, old, valid=answers == [True]))
+        self.revalidate(session, timeout_ms, answers.append, claim_zxid)
+        self.barrier(lambda _: then(answers == [True]))
 
-    def revalidate(self, session: int, timeout_ms: int, then: Callable[[bool], None]) -> None:
+    def revalidate(
+        self,
+        session: int,
+        timeout_ms: int,
+        then: Callable[[bool], None],
+        claim_zxid: int = NO_CLAIM,
+    ) -> None:
         """Revalidate a session with the leader, and call `then` with whether the session exists."""
         self._revalidating.setdefault(session, deque()).append(then)
-        self._driver.feed(Revalidate(session, timeout_ms))
+        self._driver.feed(Revalidate(session, timeout_ms, claim_zxid))
 
     def revalidated(self, output: Revalidated) -> None:
         """Pass the leader's answer to the callback of the session's oldest revalidation."""
