@@ -147,6 +147,16 @@ def stalled_disk(group: Group) -> None:
     node.disk_stalled_until_ms = 0
 
 
+def _has_late_packet(group: Group) -> bool:
+    """Whether a side connection still waits for a packet that was delayed before the healing."""
+    sides = [conn for node in group.nodes.values() for conn in node.conns.values() if conn.side]
+    return any(
+        group.network.is_intact(conn, to) and at_ms > group.now + ANSWER_MS
+        for conn in sides
+        for to, at_ms in conn.arrival.items()
+    )
+
+
 def saturated_link(group: Group) -> None:
     learners = {node.sid for node in _dispensable(group) if node is not group.leader()}
     conns = [c for sid in sorted(learners) for c in group.nodes[sid].conns.values()]
@@ -162,6 +172,7 @@ def saturated_link(group: Group) -> None:
     sessions = {holder.session: holder.timeout_ms for holder in holders if holder.attached}
     before, observes = len(node.applied), node.role is ServerState.OBSERVING
     connected = {holder: holder.since_ms for holder in holders if holder.node is node}
+    is_blocked = _has_late_packet(group)
     saturate(group, conn, SATURATED_MS)
     writer.write(SATURATED_MS // TXN_MS)
     group.run(SATURATED_MS + 500)
@@ -170,7 +181,7 @@ def saturated_link(group: Group) -> None:
         if body is not None and body.kind is Kind.CLOSE and body.session in sessions:
             what = f"a session of {sessions[body.session]} ms expires at server {node.sid}"
             group.checks.demand(False, "heartbeats", f"{what} behind a saturated link")
-    if group.settings.side_connections and observes:
+    if group.settings.side_connections and observes and not is_blocked:
         kept = all(holder.attached and holder.since_ms == ms for holder, ms in connected.items())
         what = f"observer {node.sid} closes connections behind a saturated link"
         group.checks.demand(kept, "heartbeats", what)
