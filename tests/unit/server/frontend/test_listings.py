@@ -387,6 +387,18 @@ def test_a_damaged_page_fails_all_readers_of_a_build(front: InOneProcess) -> Non
     assert read(clients[0], listing("/r")) == wire.texts(names)
 
 
+def test_a_stream_that_continues_after_a_damaged_page_leaves_the_build(begin: Begin) -> None:
+    front = begin(**{"clickhouse.extensions": "true"})
+    client, view = front.client(), front.frontend.replica.view
+    names, reader = with_children(front, 3)
+    read(client, (Op.GET_DATA, wire.watched(keeper.FLAGS)))
+    reader.fails_at = 1
+    body = read(client, multi_read(listing("/r"), listing("/"), listing("/" * STREAMED_REQUEST)))
+    assert body[5:9] == wire.int_(Err.DATA_INCONSISTENCY)
+    assert not view.holds
+    assert read(front.client(), listing("/r")) == wire.texts(names)
+
+
 def test_many_unread_changes_are_edited_in_steps_or_end_the_listing(front: InOneProcess) -> None:
     client, listings = front.client(), front.frontend.replica.view.listings
     names, reader = with_children(front, LARGE)

@@ -173,7 +173,7 @@ class Listings:
 
     def wait(self, key: Key, reader: object, step_names: int) -> Iterator[Vector]:
         """Yield [] after each step, and at last the names that the listing had at the first step.
-        If the iteration is abandoned or fails, the reader must `leave`."""
+        If the iteration ends early, except by ClientRefusal, the reader must `leave`."""
         listing: Listing = self._kept[key]
         self._kept.move_to_end(key)
         self._awaited[reader] = listing
@@ -182,7 +182,11 @@ class Listings:
             listing.updates.append(Update(listing.edit(step_names), None))
         update = listing.updates[-1]
         while not update.vector:
-            listing.step()
+            try:
+                listing.step()
+            except ClientRefusal:  # a stream continues, and may wait for another listing
+                self.leave(reader)
+                raise
             if not listing.updates and self._is_kept(listing):
                 self.drop(key)
                 self._keep(listing)
