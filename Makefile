@@ -1,13 +1,14 @@
 # `make` lists the targets. Each target sets up what it needs.
 SHELL := /bin/bash
 ifndef PYTHON
-# The distribution's Python, if it will do, before others: it is built for speed
-# (docs/development/building.md).
-PYTHON := $(shell for p in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do \
-    $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $$p && break; done)
+# First the version that all of the tests' libraries support (docs/development/building.md). Its real
+# path, because tests run it as other users, who cannot follow a link in a home directory.
+PYTHON := $(shell for p in python$$(cat .python-version) python3 python3.15; do $$p -c \
+    'import os, sys; sys.version_info < (3, 14) and sys.exit(1); print(os.path.realpath(sys.executable))' \
+    2>/dev/null && break; done)
 endif
-ifneq ($(shell $(PYTHON) -c 'import sys; print(sys.version_info >= (3, 11))' 2>/dev/null),True)
-$(error zkd needs Python 3.11 or later. To name one: make PYTHON=/path/to/python3.11)
+ifneq ($(shell $(PYTHON) -c 'import sys; print(sys.version_info >= (3, 14))' 2>/dev/null),True)
+$(error zkd needs Python 3.14 or later. To name one: make PYTHON=/path/to/python3.14)
 endif
 # Without cached bytecode, each of pytest's workers spends half a minute on collection.
 unexport PYTHONDONTWRITEBYTECODE
@@ -32,7 +33,7 @@ DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword 
     tests/downloads.py tests/compatibility/clients/builds.py tests/harness/apache.py \
     tests/compatibility/applications/kafka/cluster.py 2>/dev/null | cksum))
 
-BIOME_VERSION := 2.6.12
+BIOME_VERSION := 2.6.13
 BIOME := $(VENV)/.biome-$(BIOME_VERSION)
 
 # The build hook does nothing for an editable installation, but pip would install a second mypy for it.

@@ -30,8 +30,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import IO, Any
 
-if sys.version_info < (3, 11):  # noqa: UP036  here pip says so before it fetches anything more
-    sys.exit(f"zkd needs Python 3.11 or later; this is {platform.python_version()}")
+if sys.version_info < (3, 14):  # here pip says so before it fetches anything more
+    sys.exit(f"zkd needs Python 3.14 or later; this is {platform.python_version()}")
 
 try:
     from hatchling.builders.hooks.plugin.interface import BuildHookInterface
@@ -210,7 +210,7 @@ installed, nor on the user's configuration of mypy. Other modules' type errors d
 CALLS_WITHIN = ["-fvisibility=hidden", "-fno-semantic-interposition", "-fno-plt"]
 """Functions of the one library call each other directly, not as if another could replace them."""
 
-OLDEST, NEWEST = (3, 11), (3, 15)
+OLDEST, NEWEST = (3, 14), (3, 15)
 MACHINES = ("x86_64", "aarch64")
 """For these Python versions and machines the packages that compile need no compiler themselves."""
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-if sys.version_info < (3, 11):  # noqa: UP036  run from a checkout, not installed
-    sys.exit(f"zkd needs Python 3.11 or later; this is {sys.version.split()[0]}")
+if sys.version_info < (3, 14):  # run from a checkout, not installed
+    sys.exit(f"zkd needs Python 3.14 or later; this is {sys.version.split()[0]}")
 
 from zkd.cli import main
 

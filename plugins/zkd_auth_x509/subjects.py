@@ -36,14 +36,12 @@ _ESCAPE: Final = r'\\(?:[0-9A-Fa-f]{2}|[,=\n+<>#;" \\])'
 _PART: Final = re.compile(
     rf"""(?P<type>[^=,;+"\\]*+)=[ \n]*+
     (?: \#(?P<hex>[0-9A-Fa-f]++)\s*+
-      | "(?>(?:[^"\\]++|{_ESCAPE})*)"\s*+
-      | (?!["\#])(?>(?:[^,+<>;"\\]++|{_ESCAPE})*) )
+      | "(?:[^"\\]++|{_ESCAPE})*+"\s*+
+      | (?!["\#])(?:[^,+<>;"\\]++|{_ESCAPE})*+ )
     (?P<end>[,;+]|$)""",
     re.VERBOSE,
 )
-"""One part of a name. The pattern never backtracks, so an untrusted ID takes linear time.
-(`(?:...)*+` is equivalent, but up to Python 3.11.4 it can end in the middle of its group.)
-"""
+"""One part of a name. The pattern never backtracks, so an untrusted ID takes linear time."""
 
 
 def rfc2253(name: bytes) -> str:

@@ -113,7 +113,7 @@ class ChangeStream(CommitObserver):
                     store.begin(tree.zxid, tree.nodes())
                 self.begun += 1
                 return
-            except (OperatorError, apsw.Error):
+            except OperatorError, apsw.Error:
                 if self.closing or time.monotonic() > end:
                     raise
             time.sleep(LOOK_AGAIN_S)

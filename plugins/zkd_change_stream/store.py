@@ -129,7 +129,7 @@ class Store:
                 if db.pragma("user_version") == VERSION:
                     return self._prepared(db)
                 db.close()
-            except (apsw.NotADBError, apsw.CorruptError):
+            except apsw.NotADBError, apsw.CorruptError:
                 pass
             for suffix in ("", "-wal", "-shm"):
                 self.path.with_name(self.path.name + suffix).unlink(missing_ok=True)

@@ -292,7 +292,7 @@ class Listener:
                     found += [change["path"] for change in data["changes"]]
                     if found[-1] == until_path:
                         return found
-            except (ConnectionError, http.client.HTTPException, TimeoutError):
+            except ConnectionError, http.client.HTTPException, TimeoutError:
                 time.sleep(0.05)  # as EventSource, which waits before it comes back
         raise AssertionError(f"{until_path} was not told of, {len(found)} others were")
 

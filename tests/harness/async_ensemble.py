@@ -97,7 +97,7 @@ def _applied(address: tuple[str, int]) -> int:
         client.send(wire.request(1, wire.SYNC, wire.text("/")))
         reply = client.receive()
         return struct.unpack_from(">iqi", reply)[1] if reply else 0
-    except (OSError, wire.ServerSilent):
+    except OSError, wire.ServerSilent:
         return 0
     finally:
         client.drop()

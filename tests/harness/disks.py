@@ -273,7 +273,7 @@ def _control(directory: Path, device: int, request: int, argument: int = 0) -> N
 def _unmount(directory: Path, device: int) -> None:
     try:
         os.close(_open_root(directory, device))
-    except (NotMounted, FileNotFoundError):
+    except NotMounted, FileNotFoundError:
         return
     with contextlib.suppress(OSError):  # it is not frozen
         _control(directory, device, _FITHAW)

@@ -173,7 +173,7 @@ def lives(pid: int) -> bool:
     """Whether a process is there and is no zombie."""
     try:
         return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 

@@ -47,8 +47,6 @@ def unpack_record(version: str, name: str, folder: Path) -> dict[str, Any]:
     """Unpack the directories whose names begin with `name`; what the server's clients have seen.
     tests/vectors/folders/record.py describes both."""
     with tarfile.open(FOLDERS / f"{version}.tar.xz") as archive:
-        if hasattr(tarfile, "data_filter"):  # Python 3.12, and later releases of 3.11
-            archive.extraction_filter = tarfile.data_filter
         wanted = (one for one in archive if one.name.startswith((name, "seen.json")))
         archive.extractall(folder, wanted)
     servers = json.loads((folder / "seen.json").read_text())

@@ -197,7 +197,7 @@ def is_cut_off(connection: socket.socket) -> bool:
     connection.settimeout(WITHIN_S)
     try:
         return connection.recv(100) == b""
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return True
 
 

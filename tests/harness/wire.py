@@ -291,7 +291,7 @@ class Wire:
     def send_raw(self, data: bytes) -> None:
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             pass  # what the server sent before it closed can still be read
 
     def receive(self) -> bytes | None:

@@ -10,7 +10,6 @@ import socketserver
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from tests.harness.process_tree import held_ports
 from tests.harness.waiting import until
@@ -22,7 +21,6 @@ LATE = re.compile(
 )
 """How words, commands and scrapes say that a process of the server has not answered within a
 second. On a busy machine that can happen to any."""
-Answer = TypeVar("Answer")
 
 
 def four_letters(port: int, word: str, timeout_s: float = 5.0) -> str:
@@ -42,7 +40,7 @@ async def four_letters_async(address: tuple[str, int], word: str, within_s: floa
                 return (await reader.read()).decode("utf-8", "replace")
             finally:
                 writer.transport.abort()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return ""
 
 
@@ -62,7 +60,7 @@ def complete(port: int, word: str) -> str:
     return again(lambda: served(port, word), port)
 
 
-def again(ask: Callable[[], Answer], client_port: int = 0) -> Answer:
+def again[Answer](ask: Callable[[], Answer], client_port: int = 0) -> Answer:
     """The first answer in which no process is missing. One that is missing three times is not just
     late, and the third answer says so. A server of which the test has stopped a process is asked
     once."""

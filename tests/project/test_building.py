@@ -157,12 +157,12 @@ def test_a_type_error_ends_with_plain_python(sources: Path) -> None:
 @pytest.mark.parametrize("program", ["hatch_build.py", "zkd/__main__.py"])
 def test_an_older_python_is_refused_at_once(program: str) -> None:
     """`pip install` and `python -m zkd` in a checkout begin with these files."""
-    older = f"import runpy, sys; sys.version_info = (3, 10, 13); runpy.run_path({program!r})"
+    older = f"import runpy, sys; sys.version_info = (3, 13, 5); runpy.run_path({program!r})"
     done = subprocess.run(
         [sys.executable, "-c", older], cwd=ROOT, capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 1
-    assert "Python 3.11" in done.stderr.splitlines()[0]
+    assert "Python 3.14" in done.stderr.splitlines()[0]
 
 
 def test_make_names_the_python_that_it_needs() -> None:
@@ -170,7 +170,7 @@ def test_make_names_the_python_that_it_needs() -> None:
         ["make", "PYTHON=false", "run"], cwd=ROOT, capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 2
-    assert "Python 3.11" in done.stderr
+    assert "Python 3.14" in done.stderr
 
 
 @pytest.mark.parametrize(("argument", "status"), [("--help", 0), ("--chekc", 2)])

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _MAY_BLOCK: Final = ContextVar("may_block", default=True)
 
@@ -19,7 +17,7 @@ class WouldBlock(Exception):
     """A call of `without_blocking` was given up, and has changed nothing."""
 
 
-def without_blocking(work: Callable[[], T]) -> T:
+def without_blocking[T](work: Callable[[], T]) -> T:
     """Return the result of `work`. Raises WouldBlock if it calls `about_to_block`."""
     before = _MAY_BLOCK.set(False)
     try:

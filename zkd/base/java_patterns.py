@@ -51,7 +51,7 @@ def translate(text: str) -> re.Pattern[str]:
         return re.compile(_Translator(_QUOTED.sub(_unquoted, text)).whole(), re.ASCII)
     except re.error as error:
         raise ValueError(error.msg) from None
-    except (OverflowError, RecursionError):
+    except OverflowError, RecursionError:
         raise ValueError("the pattern is too large") from None
 
 
@@ -171,10 +171,7 @@ class _Translator:
         if not self._next_is("[*+?{]"):
             return atom
         found = self._take(r"([*+?]|\{(?:\d+|\d*,\d*)\})([?+]?)")
-        if found is None:
-            return atom
-        # Possessive repeats of groups match wrongly before Python 3.11.5.
-        return f"(?>{atom}{found[1]})" if found[2] == "+" else atom + found[0]
+        return atom if found is None else atom + found[0]
 
     def _atom(self) -> str:
         if self._take(r"\("):

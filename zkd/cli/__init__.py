@@ -22,7 +22,6 @@ from pathlib import Path
 
 from zkd.base.errors import INTERRUPTED, OperatorError, system_code
 from zkd.base.escape import printable
-from zkd.base.system.path_names import stop_interning
 from zkd.cli import interruption, streams
 from zkd.cli.serve import refusal_status, serve, wants_help
 from zkd.cli.terminal import code_line, tell, tell_json, wants_json
@@ -53,7 +52,6 @@ _OS_ERRORS = {
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one subcommand; the exit status. `argv` is without the program's name."""
     streams.open_missing()
-    stop_interning()
     arguments = list(sys.argv[1:] if argv is None else argv)
     os.umask(os.umask(NOT_FOR_ALL) | NOT_FOR_ALL)
     is_server = arguments[:1] == ["serve"] and not wants_help(arguments)

@@ -122,7 +122,7 @@ class Duration(_Type):
                 seconds = kinds.duration("s").read(text.strip()).value / 1000
             except kinds.AmbiguousValue:
                 raise
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 return None
         seconds = min(seconds, self._LONGEST * self._bare_s)
         return float(seconds) if seconds > 0 or (self._zero and seconds == 0) else None
@@ -246,7 +246,7 @@ class Shared:
         self._spellings, self._attributes = spellings, attributes
 
     def __call__(self, text: str | None = None, **own: Any) -> Decorator:
-        attributes = self._attributes | own | ({"help": text} if text else {})
+        attributes: dict[str, Any] = self._attributes | own | ({"help": text} if text else {})
         names = [*self._spellings, *filter(None, [attributes.pop("name", None)])]
         return click.option(*names, show_default="default" in attributes, **attributes)
 

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -39,13 +39,12 @@ LONG_LINE: Final = 120
 ATTEMPTS: Final = 3
 """A history without a snapshot begins at the server's tree file, which a flush may change before it
 is copied. That happens right after a member has caught up, and seldom twice."""
-_Trees = TypeVar("_Trees")
 
 
 @contextmanager
-def _with_bar(
-    opening: Callable[[Progress], AbstractContextManager[_Trees]], *, quiet: bool
-) -> Iterator[_Trees]:
+def _with_bar[Trees](
+    opening: Callable[[Progress], AbstractContextManager[Trees]], *, quiet: bool
+) -> Iterator[Trees]:
     """Open past trees with a progress bar, which ends before the output begins."""
     with ExitStack() as stack:
         with bar(quiet) as progress:

@@ -11,14 +11,12 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.records import Stat
 from zkd.ops.client.session import Client, ZkError, ignoring
 from zkd.ops.client.text import explain, json_line
-
-Value = TypeVar("Value")
 
 RETRY_S: Final = 1.0
 _TEMPORARY: Final = (Err.CONNECTION_LOSS, Err.SESSION_EXPIRED, Err.SESSION_MOVED, Err.THROTTLED_OP)
@@ -40,7 +38,7 @@ class FollowingShell(Protocol):
         """Let the events of a znode and of the connection set a flag instead of being printed."""
 
 
-def states(
+def states[Value](
     shell: FollowingShell,
     path: str,
     read: Callable[[str, bool], tuple[Value, Stat]],
@@ -77,7 +75,7 @@ def states(
             woken.wait()
 
 
-def _watched(
+def _watched[Value](
     shell: FollowingShell, path: str, read: Callable[[str, bool], tuple[Value, Stat]]
 ) -> tuple[Value, Stat] | None:
     """Read a znode and watch it. If it is missing, watch for its creation and return None."""

@@ -69,7 +69,7 @@ class ShellCompleter(Completer):
         parent, _, beginning = word.rpartition("/")
         try:
             children, _ = self._shell.client.children(parent or "/")
-        except (ZkError, NotSent):
+        except ZkError, NotSent:
             return
         yield from _matching(sorted(children), beginning)
 
@@ -117,5 +117,5 @@ def interact(shell: Shell, *, always: bool = False) -> int:
             except KeyboardInterrupt as interrupt:  # the line is given up, not the session
                 for note in getattr(interrupt, "__notes__", ()):
                     shell.err(note)
-            except (EOFError, Quit):
+            except EOFError, Quit:
                 return shell.status

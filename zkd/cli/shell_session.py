@@ -250,7 +250,7 @@ class Shell:
     def _redo(self, rest: list[str]) -> None:
         try:
             number = int(rest[0])
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             raise ShellError("redo cmdno") from None
         if not 0 <= number < len(self.history) - 1:
             raise ShellError("Command index out of range")

@@ -153,7 +153,7 @@ def _print_json(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row
     for at, name in enumerate(columns, 1):
         names.append(f"{name}:{at}" if name in names else name)
     for row in chain(first, rest):
-        options.print_json(dict(map(_member, names, row)), flush=False)
+        options.print_json(dict(map(_member, names, row, strict=False)), flush=False)
 
 
 def _print_csv(

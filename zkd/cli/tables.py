@@ -55,7 +55,7 @@ def show(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
         for line in lines[1:]:
             print(terminal.record((), zip(titles, line, strict=True), room))
         return
-    title, *others = ("  ".join(map(_padded, line, widths)) for line in lines)
+    title, *others = ("  ".join(map(_padded, line, widths, strict=False)) for line in lines)
     Console(highlight=False).print(Text(title, style="bold"), soft_wrap=True)
     print(*others, sep="\n", end="\n" if others else "")
 

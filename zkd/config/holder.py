@@ -64,7 +64,7 @@ def whereabouts(sockets: Path) -> Whereabouts:
     try:
         data_dir, log_dir, plain, tls, *_ = json.loads((sockets / WHEREABOUTS).read_bytes())
         return Whereabouts(data_dir, log_dir, tuple(plain), tuple(tls))
-    except (FileNotFoundError, ValueError, TypeError):
+    except FileNotFoundError, ValueError, TypeError:
         what = "the server has not recorded its directories and ports"
         raise OperatorError(what, str(sockets), "specify the server's CONFIG") from None
 
@@ -91,7 +91,7 @@ def is_in_use(sockets: Path) -> bool:
     try:
         paths = Path(reach(sockets)).iterdir()
         return any(is_answered(path) for path in paths if _OF_A_SERVER.fullmatch(path.name))
-    except (FileNotFoundError, NotADirectoryError):  # a server that stops removes the directory
+    except FileNotFoundError, NotADirectoryError:  # a server that stops removes the directory
         return False
 
 
@@ -105,7 +105,7 @@ def holds(sockets: Path, data_dir: Path) -> bool:
         named = (data_dir / LOCK_NAME).read_bytes().strip()
         listeners = map(_process_at, Path(reach(sockets)).glob("storage.*"))
         return any(b"%d" % pid == named for pid in listeners) and is_locked(data_dir)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 

@@ -10,11 +10,10 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import ip_network
-from typing import Final, TypeVar
+from typing import Final
 
 from zkd.config.kinds import ParsedValue, ValueKind
 
-T = TypeVar("T")
 _SCHEME: Final = r"[A-Za-z][\w.-]*"
 _ENTRY: Final = re.compile(rf"({_SCHEME}):(.*)", re.ASCII | re.DOTALL)
 _SECOND_ENTRY: Final = re.compile(rf"[\s;]{_SCHEME}:", re.ASCII)
@@ -82,7 +81,7 @@ def _prefix_length(text: str) -> int:
         raise ValueError("is not an address or a network, such as ip:10.0.0.0/8") from None
 
 
-def parse_entries(text: str, parse: Callable[[str], T]) -> tuple[T, ...]:
+def parse_entries[T](text: str, parse: Callable[[str], T]) -> tuple[T, ...]:
     """Parse each entry of a list. Raises ValueError with the number of the first invalid entry."""
     parsed = []
     for number, entry in enumerate(split_entries(text), 1):

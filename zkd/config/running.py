@@ -86,7 +86,7 @@ def settings_of(path: Path, examined: Examination) -> RunningSettings | None:
             name: None if text is None else str(text) for name, text in stated["texts"].items()
         }
         return RunningSettings(path, texts, frozenset(map(str, stated["overridden"])))
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         return None
 
 

@@ -65,7 +65,7 @@ def _keys(data_dir: Path) -> list[str]:
     approved = hashlib.sha256(path).hexdigest()[:12]
     try:
         return [hashlib.blake2b(path, digest_size=6).hexdigest(), approved]
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         return [approved]
 
 

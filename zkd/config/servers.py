@@ -16,12 +16,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from string import hexdigits
 from types import MappingProxyType
-from typing import TypeVar
 
 from zkd.base.addresses import WILDCARDS
 from zkd.config import properties
 
-T = TypeVar("T")
 PARTICIPANT = "participant"
 OBSERVER = "observer"
 _FORM = "host:port:port[:role][|...][;[host:]clientPort][;[host:]secureClientPort]"
@@ -230,7 +228,7 @@ def parse_membership(text: str) -> Membership:
     return Membership(by_number(servers), by_number(groups), by_number(weights), version)
 
 
-def by_number(lines: Mapping[int, T]) -> dict[int, T]:
+def by_number[T](lines: Mapping[int, T]) -> dict[int, T]:
     """Return the lines of one kind in the order of their numbers."""
     return dict(sorted(lines.items()))
 

@@ -29,7 +29,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkd.plugins.api import AuthProvider, Config, Identity, Origin
 from zkd.plugins.guard import Late, Limited, PluginFaults, Provenance
@@ -38,8 +38,6 @@ from zkd.plugins.logins import SASL as SASL
 from zkd.plugins.logins import LoginCalls, as_identities
 from zkd.tree.acl import UNDECIDED
 from zkd.tree.errors import Undecided
-
-T = TypeVar("T")
 
 PURE_LIMIT_S: Final = 0.05
 """The time limit of pure methods such as `is_valid` and `matches`."""
@@ -105,7 +103,9 @@ class _Slot:
             self._off_until = time.monotonic() + OFF_S if stuck else 0.0
         return self._off_until > 0
 
-    def ask(self, what: str, call: Callable[[Any], Any], argument: str, kind: type[T], no: T) -> T:
+    def ask[T](
+        self, what: str, call: Callable[[Any], Any], argument: str, kind: type[T], no: T
+    ) -> T:
         """Call a pure method with one argument; return `no` if it fails. Raises Undecided."""
         return self._ask(what, (what, argument), lambda: call(argument), kind, no)
 
@@ -154,7 +154,7 @@ class _Slot:
         """Call the provider's `on_connect`. The result is not cached, as origins rarely repeat."""
         return self._ask("on_connect", None, lambda: self.provider.on_connect(origin), object, ())
 
-    def _ask(
+    def _ask[T](
         self,
         what: str,
         key: tuple[str, ...] | None,

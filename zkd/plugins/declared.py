@@ -239,7 +239,7 @@ def _content(name: str, path: Path, size: int) -> bytes:
 def _parsed(setting: Setting, text: str) -> Any:
     try:
         value = _of_kind(setting.kind, text)
-    except (KeyError, ValueError, OverflowError):
+    except KeyError, ValueError, OverflowError:
         raise _malformed(setting, text, _EXPECTED[setting.kind]) from None
     if setting.choices and setting.kind in ("text", "list"):
         for item in value if setting.kind == "list" else (value,):

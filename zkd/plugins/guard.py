@@ -16,12 +16,10 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
-
-T = TypeVar("T")
 
 LOOKS: Final = 5
 LOOK_MAX_S: Final = 0.1
@@ -123,7 +121,7 @@ class PluginFaults:
 
 
 @dataclass(slots=True)
-class _Job(Generic[T]):
+class _Job[T]:
     call: Callable[[], T]
     done: threading.Event
     value: T | None = None
@@ -154,7 +152,7 @@ class Limited:
         self._left = [thread for thread in self._left if thread.is_alive()]
         return len(self._left)
 
-    def run(self, call: Callable[[], T], limit_s: float) -> T:
+    def run[T](self, call: Callable[[], T], limit_s: float) -> T:
         """Run `call` and pass on its result or exception. Raises Late on a timeout."""
         if self._jobs is None:
             self._jobs, name = SimpleQueue(), f"plugin {self._name}"
@@ -169,7 +167,7 @@ class Limited:
             raise job.error
         return job.value  # type: ignore[return-value]
 
-    def _wait(self, job: _Job[T], limit_s: float) -> bool:
+    def _wait[T](self, job: _Job[T], limit_s: float) -> bool:
         """Wait for a call that is still running at the first check; return False on a timeout.
 
         Each interval counts with its planned length, even if the process was paused during it.
@@ -238,7 +236,7 @@ def _serve(jobs: SimpleQueue[_Job[object] | None]) -> None:
         return
 
 
-def run_limited(
+def run_limited[T](
     name: str, call: Callable[[], T], limit_s: float, waiting: Callable[[], None] | None = None
 ) -> T:
     """Run `call` in a helper thread and pass on its outcome. Raises Late after `limit_s`."""
@@ -267,7 +265,7 @@ class Imports:
         self._lock = threading.Lock()
         self._loading: list[str] = []
 
-    def run(self, source: Provenance, load: Callable[[], T], limit_s: float) -> T:
+    def run[T](self, source: Provenance, load: Callable[[], T], limit_s: float) -> T:
         """Run `load` in a helper thread. Raises Late after `limit_s`, or if the plugin has hung."""
         if source.plugin in self._hung:
             raise Late("blocked the previous process until watchdog.timeout")

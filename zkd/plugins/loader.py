@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import lru_cache, partial
 from importlib.metadata import Distribution, EntryPoint, entry_points
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import pluggy
 
@@ -74,11 +74,9 @@ PROMETHEUS_PROVIDER: Final = "org.apache.zookeeper.metrics.prometheus.Prometheus
 
 _NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class Loaded(Generic[T]):
+class Loaded[T]:
     """An object that a hook returned, with the plugin that it came from."""
 
     source: Provenance
@@ -411,7 +409,7 @@ def _load_one(
         raise _Refused("hook", what + ", ".join(api.KINDS))
     try:
         return imports.run(plugin.source, ask, limit_s)
-    except (_Refused, _WrongSettings):
+    except _Refused, _WrongSettings:
         raise
     except Late as late:
         raise _Refused("late", f"import and hook {late}") from None

@@ -198,7 +198,7 @@ class LoginCalls:
     def _translating_errors(self, active: _Scheme, when: str) -> Iterator[None]:
         try:
             yield
-        except (api.AuthFailed, api.Disconnect, WouldBlock):
+        except api.AuthFailed, api.Disconnect, WouldBlock:
             raise
         except TimeoutError:
             raise api.Unavailable("the auth provider timed out") from None

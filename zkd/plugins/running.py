@@ -34,7 +34,7 @@ def _can_reload(provider: AuthProvider) -> bool:
     """A provider that was written before `reload` existed may use that name for its own method."""
     try:
         inspect.signature(provider.reload).bind({})
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return overrides(provider, "reload")
 

@@ -162,7 +162,7 @@ class Child:
         """Send a message to the supervisor. Raises SupervisorGone."""
         try:
             self.control.send(json.dumps(message).encode())
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             raise SupervisorGone from None
         except BlockingIOError:
             pass  # the supervisor is stopped, or this process is to end: the next one will do

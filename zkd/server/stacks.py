@@ -117,5 +117,5 @@ def _state(pid: int) -> str:
 
     try:
         return psutil.Process(pid).status()
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return "?"

@@ -25,7 +25,7 @@ def read(data_dir: Path) -> EnsembleIdentity:
     path = data_dir / IDENTITY_NAME
     try:
         return EnsembleIdentity.parse(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return EnsembleIdentity()
     except OSError as error:
         what = f"cannot be read: {error.strerror or error}"

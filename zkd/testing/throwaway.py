@@ -290,7 +290,7 @@ def _runs(pid: int) -> bool:
     try:
         process = psutil.Process(pid)
         return process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 

@@ -65,7 +65,7 @@ def refusal(
     try:
         node = tree.get(deciding)
         allowed = node is None or acls.check(node.acl, perm, known, registry, path)
-    except (Undecided, ClientRefusal):  # the row may be damaged here and intact on the leader
+    except Undecided, ClientRefusal:  # the row may be damaged here and intact on the leader
         return 0
     return 0 if allowed else Err.NO_AUTH
 

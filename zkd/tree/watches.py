@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from heapq import nlargest
 from itertools import islice
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkd.base.jute.codec import long_at
 from zkd.base.jute.protocol import Err, WatcherType
@@ -22,8 +22,6 @@ from zkd.tree.effects import CHANGED, CREATED, DELETED, KIND, PATH, Effect
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import ancestors
 from zkd.tree.stat import MZXID, PZXID
-
-C = TypeVar("C", bound=Hashable)
 
 DATA: Final = 1
 CHILD: Final = 2
@@ -53,7 +51,7 @@ _PERSISTENT: Final = 2
 _RECURSIVE: Final = 4
 _ALL: Final = 7
 
-Event = tuple[int, str, str, list[C]]
+type Event[C] = tuple[int, str, str, list[C]]
 """A watch event: (type, path, the path whose ACL must permit reading, connections to notify)."""
 
 
@@ -65,7 +63,7 @@ class AtLimit(NoRoom):
     """A limit other than a tenant's keeps setWatches from restoring a watch."""
 
 
-class _Watchers(Generic[C]):
+class _Watchers[C: Hashable]:
     """The connections that watch one path, each with the bit mask of its watch modes."""
 
     __slots__ = ("modes", "path")
@@ -89,7 +87,7 @@ class _WatchedPaths:
         """The largest number of paths that the sets have had when one was removed."""
 
 
-class WatchManager(Generic[C]):
+class WatchManager[C: Hashable]:
     """The watches of client connections, by path, with optional limits per connection and path."""
 
     def __init__(self, *, connection_limit: int = 0, path_limit: int = 0) -> None:

@@ -128,7 +128,7 @@ def _own_name() -> str:
 def _opened_as(name: str, endpoint: Endpoint, ca_file: str, deadline: float) -> socket.socket:
     try:
         context = tls_context(ca_file) if endpoint.encrypted else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise ServerDown(f"no CA can be loaded from {ca_file!r}; check tls.ca") from None
     url = urlsplit(endpoint.url)
     port = url.port or (636 if url.scheme == "ldaps" else 389)
@@ -184,7 +184,7 @@ def _relay(near: socket.socket, far: socket.socket, deadline: float) -> None:
                 source.setblocking(False)
                 try:
                     data = source.recv(_PIECE_BYTES)
-                except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                except BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError:
                     continue  # a part of a record, or a session ticket
                 if not data:
                     return

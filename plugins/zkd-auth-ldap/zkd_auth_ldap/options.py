@@ -212,6 +212,6 @@ def _ca_file(values: Mapping[str, Any]) -> str:
         raise SettingError("tls.ca", "this machine has no default authorities", mend)
     try:
         tls_context(str(path))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise SettingError("tls.ca", f"{path} contains no readable certificate", mend) from None
     return str(path)

@@ -147,7 +147,7 @@ class BackChannel:
         """Return the claims of a signed answer. It need not have `exp` (Core 5.3.2)."""
         try:
             parts = jwt.decode_complete(data, options={"verify_signature": False})
-        except (jwt.PyJWTError, ValueError, RecursionError):
+        except jwt.PyJWTError, ValueError, RecursionError:
             raise AuthFailed("UserInfo is not a signed JWT: turn off its encryption") from None
         token = Token(data, parts["header"].get("kid", ""), parts["payload"], 0.0)
         self._issuer.signer(token)

@@ -213,6 +213,6 @@ def _seconds(answer: Claims, name: str, default: float) -> float:
     """Return a positive duration, which some providers send as a string."""
     try:
         value = float(answer[name])
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return default
     return value if 0 < value < math.inf else default

@@ -9,7 +9,7 @@ import base64
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 import jwt
 
@@ -64,7 +64,7 @@ def read_key(jwk: object) -> Key | None:
         return None
     try:
         public = jwt.PyJWK(jwk, algorithms[0]).key
-    except (jwt.PyJWTError, ValueError, TypeError):
+    except jwt.PyJWTError, ValueError, TypeError:
         return None
     is_weak = jwk["kty"] == "RSA" and public.key_size < RSA_BITS_MIN
     return Key(key_id, algorithms, tuple(str(jwk.get(name)) for name in "nexy"), public, is_weak)
@@ -135,7 +135,7 @@ def read_token(
     data = data.strip()
     try:
         parts = jwt.decode_complete(data, options={"verify_signature": False})
-    except (jwt.PyJWTError, ValueError, RecursionError):
+    except jwt.PyJWTError, ValueError, RecursionError:
         raise AuthFailed("the credential is not a signed JWT") from None
     header, claims = parts["header"], parts["payload"]
     expires_at = _time(claims.get("exp"), "exp")
@@ -180,7 +180,7 @@ def _time(value: object, name: str) -> float:
     return float(value)
 
 
-def is_name(name: object) -> bool:
+def is_name(name: object) -> TypeGuard[str]:
     """Return whether `name` can be the name of a user or a group."""
     return (
         isinstance(name, str)

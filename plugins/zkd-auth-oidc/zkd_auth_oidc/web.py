@@ -88,7 +88,7 @@ def read_object(data: bytes) -> dict[str, Any]:
     """Return the JSON object in `data`, or {} if `data` is not a JSON object."""
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

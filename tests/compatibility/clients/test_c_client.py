@@ -48,7 +48,7 @@ def output(folder: Path, *command: str) -> str:
 
 def compiled(target: Path, *options: str) -> Path:
     """The program, by gcc with these options."""
-    flags = ["-std=gnu11", "-O1", "-DTHREADED", "-o", str(target)]
+    flags = ["-std=gnu23", "-O1", "-DTHREADED", "-o", str(target)]
     output(target.parent, "gcc", *flags, str(SOURCE), *options, "-lpthread")
     return target
 

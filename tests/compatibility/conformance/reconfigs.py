@@ -219,7 +219,7 @@ def _shown(member: Server) -> str:
             client.call(wire.SYNC, wire.text("/"))
             text = client.ask(wire.GET_DATA, wire.watched(CONFIG)).string()
             client.close()
-    except (OSError, wire.ServerSilent):
+    except OSError, wire.ServerSilent:
         return ""
     return text
 

@@ -185,7 +185,7 @@ def test_a_byte_at_a_time_is_not_activity(unharmed: Server) -> None:
                 break
         except TimeoutError:
             continue
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             break
     connection.drop()
 
@@ -222,7 +222,7 @@ def test_a_client_that_does_not_read_is_held_back(unharmed: Server) -> None:
             client.socket.sendall(batch)
     except TimeoutError:
         pass  # the server has stopped to read from it: as it should
-    except (BrokenPipeError, ConnectionResetError):
+    except BrokenPipeError, ConnectionResetError:
         pass  # or has dropped it
     grown = unharmed.resident_bytes()
     assert grown < 1 << 30

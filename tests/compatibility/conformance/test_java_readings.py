@@ -132,7 +132,7 @@ def ours(question: Question) -> list[str] | None:
     readers = {"pattern": edited, "rules": shortened, "jaas": modules}
     try:
         return list(readers[question[0]](*question[1:]))
-    except (ValueError, OperatorError):
+    except ValueError, OperatorError:
         return None
 
 

@@ -288,7 +288,7 @@ def exists(name: str) -> bool:
     """Whether a dotted name can be imported."""
     try:
         pkgutil.resolve_name(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 

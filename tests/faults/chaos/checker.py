@@ -45,13 +45,11 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import accumulate
 from math import inf
-from typing import TypeVar
 
 from tests.faults.chaos.history import History, Kind, Note, Op, State
 from tests.harness.wire import BAD_VERSION
 
 CHANGED, CHILDREN_CHANGED = 3, 4
-Node = TypeVar("Node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,7 +227,7 @@ def names(history: History) -> Iterator[Violation]:
         yield from _listings(ops, nodes[path])
 
 
-def nodes_of(
+def nodes_of[Node](
     history: History, begin: Callable[[Op], Node | None], end: Callable[[Node, Op], None]
 ) -> dict[str, dict[str, Node]]:
     """Folder -> name that was asked for -> what `begin` makes of the node's create; None leaves it

@@ -186,7 +186,7 @@ class Client:
             try:
                 if not self.silent:
                     await self._live()
-            except (OSError, TimeoutError, wire.Malformed):
+            except OSError, TimeoutError, wire.Malformed:
                 pass
             finally:
                 self._forget()

@@ -39,7 +39,7 @@ def token(data: bytes) -> None:
     """A client logs in with a token. Two lines are signed first. JSON is read as a key, too."""
     try:
         jwk = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         jwk = None
     key = rules.read_key(jwk)
     if key is not None:

@@ -12,7 +12,7 @@ import itertools
 import json
 import shutil
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.faults.chaos.history import History
 from tests.faults.nemesis.faults import NotDone, Wrong
@@ -29,7 +29,6 @@ _ANSWER_WITHIN_S = 5.0
 _AGAIN_AFTER_S = 0.3
 _MZXID = 1
 """Its place in a Stat."""
-Found = TypeVar("Found")
 
 
 class Operator:
@@ -129,7 +128,7 @@ class Operator:
             self.last_refusal = f"{typed}: {done.stdout.strip()[-500:]}"
             await asyncio.sleep(_AGAIN_AFTER_S)
 
-    async def _as_superuser(self, work: Callable[[wire.Client], Found]) -> Found:
+    async def _as_superuser[Found](self, work: Callable[[wire.Client], Found]) -> Found:
         """Try one member after the other until `work` ends without an error."""
 
         def attempt(host: str, port: int) -> Found:

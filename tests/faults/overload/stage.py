@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from time import monotonic
-from typing import TypeVar
 
 from tests.faults.overload.clients import LOGIN, Session
 from tests.harness import wire
@@ -32,7 +31,6 @@ NORMAL_S = 0.25
 """Service is normal when each bystander's write takes less than this."""
 RECOVER_WITHIN_S = 60
 AT_ONCE = 200
-Kind = TypeVar("Kind", bound=Session)
 
 
 @dataclass
@@ -175,7 +173,7 @@ class Stage:
         self.bystanders.start()
         await self.normal()
 
-    async def connect(
+    async def connect[Kind: Session](
         self, kind: type[Kind], count: int, size: int = 0, sids: Sequence[int] = (1, 2, 3)
     ) -> list[Kind]:
         """Sessions on the members `sids`. Each has an ephemeral znode of `size` bytes."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from tests.faults.zab.group import membership
 from tests.faults.zab.rows import Rows, rows, z
@@ -19,8 +18,6 @@ from zkd.zab.settings import StoredState, ZabSettings
 
 SETTINGS = ZabSettings(tick_ms=1000, init_limit=10, sync_limit=5)
 THREE = membership(3)
-
-T = TypeVar("T")
 
 
 class Hand:
@@ -186,7 +183,7 @@ def leader_of_two() -> Hand:
 # ---- what came of it
 
 
-def of(outputs: Iterable[o.Output], kind: type[T]) -> list[T]:
+def of[T](outputs: Iterable[o.Output], kind: type[T]) -> list[T]:
     return [output for output in outputs if isinstance(output, kind)]
 
 

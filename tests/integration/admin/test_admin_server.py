@@ -365,7 +365,7 @@ def test_only_open_connections_count(alone: tuple[Server, int]) -> None:
 def refused(port: int) -> bool:
     try:
         return ask_all(port, "/readyz").status != 200
-    except (ConnectionError, http.client.HTTPException):
+    except ConnectionError, http.client.HTTPException:
         return True
 
 

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,6 @@ from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.ops.archive.history import time_text
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
-from zkd.ops.archive.packing import zstd
 from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.testing import Server
 

@@ -52,7 +52,7 @@ async def same_trees(members: AsyncEnsemble, *sids: int) -> Tree:
         try:
             leader = await members.leader()
             return await _read_alike(members, *_comparable(members.kinds, leader, sids))
-        except (AssertionError, ConnectionError, ServerSilent, ValueError):
+        except AssertionError, ConnectionError, ServerSilent, ValueError:
             if time.monotonic() > end:
                 raise
 

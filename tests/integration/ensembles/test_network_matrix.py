@@ -142,7 +142,7 @@ def writes(at: str, port: int) -> bool:
         with wire.Client(port, 5.0, at) as client:
             path = client.ask(wire.CREATE, wire.create("/n", b"", acl, wire.SEQUENTIAL)).string()
             return client.call(wire.GET_DATA, wire.watched(path))[0] == 0
-    except (wire.ServerSilent, AssertionError):
+    except wire.ServerSilent, AssertionError:
         return False
 
 

@@ -94,7 +94,7 @@ class Kazoo:
         watcher = (lambda event: self._events.append(event.type)) if watch else None
         try:
             self.client.get_async(path, watcher).get(timeout=5)
-        except (KazooException, self.client.handler.timeout_exception):
+        except KazooException, self.client.handler.timeout_exception:
             return False
         return True
 

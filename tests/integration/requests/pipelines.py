@@ -231,7 +231,7 @@ class Session:
             del self.to_send[: self.socket.send(self.to_send[:size])]
         except BlockingIOError:
             pass
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             self.move()
 
     def receive_some(self) -> None:
@@ -301,7 +301,7 @@ class Session:
                     password=self.password,
                 )
                 assert client.session.session == self.id, "the session is lost"
-            except (TimeoutError, ConnectionError):
+            except TimeoutError, ConnectionError:
                 assert time.monotonic() < end
                 time.sleep(0.01)
             else:

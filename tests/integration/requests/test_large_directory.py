@@ -11,7 +11,6 @@ import select
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import pytest
 
@@ -40,7 +39,6 @@ ATTEMPTS = 20
 NO_LISTINGS = {"maxGetChildrenResponseCacheSize": "0"}
 """Makes every attempt build the listing."""
 DIRECTORY = "/directory"
-T = TypeVar("T")
 
 
 @dataclass
@@ -52,7 +50,7 @@ class Run:
     memory: Memory
     spans: dict[str, tuple[float, float]] = field(default_factory=dict)
 
-    def timed(self, name: str, what: Callable[[], T]) -> T:
+    def timed[T](self, name: str, what: Callable[[], T]) -> T:
         began = time.monotonic()
         found = what()
         self.spans[name] = (began, time.monotonic())

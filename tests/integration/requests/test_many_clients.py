@@ -52,7 +52,7 @@ class Member:
                 size = int.from_bytes(await self.reader.readexactly(4), "big")
                 answer = wire.connected(await self.reader.readexactly(size))
                 break
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 self.leave()
                 self.refusals += 1
                 await asyncio.sleep(RETRY_S)

@@ -105,7 +105,7 @@ def test_an_address_that_connects_without_end_is_refused(
                 one = hogs.enter_context(context.wrap_socket(one, server_hostname="localhost"))
             one.sendall(wire.frame(wire.connect_request(timeout_ms=TIMEOUT_MS)))
             return bool(one.recv(100))
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return False
 
     with ExitStack() as hogs, beside_a_bystander(settings) as server:

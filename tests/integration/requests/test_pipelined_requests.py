@@ -136,7 +136,7 @@ def test_storage_dies_while_a_front_end_stands_still(tmp_path: Path) -> None:
             prepare(server)
             try:
                 write_while_storage_dies(server, run)
-            except (AssertionError, ConnectionError):
+            except AssertionError, ConnectionError:
                 # It was not back in time: then nobody is made to wait for it.
                 if attempt == 2 or "storage.away" not in server.log.read_text():
                     raise

@@ -56,7 +56,7 @@ def accepts(port, suites, own):
     try:
         with socket.create_connection(("127.0.0.1", port), 30) as plain, context.wrap_socket(plain):
             return True
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

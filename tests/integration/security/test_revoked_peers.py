@@ -41,7 +41,7 @@ def answers(port, peer, request=b"srvr"):
         ):
             connection.sendall(request)
             return bool(connection.recv(100))
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

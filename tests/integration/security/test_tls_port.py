@@ -248,7 +248,7 @@ def test_a_client_on_the_loopback_interface_may_be_named_localhost(tmp_path: Pat
 def _word_or_nothing(server: TlsServer, word: bytes) -> str:
     try:
         return server.word(word)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return ""
 
 

@@ -49,7 +49,7 @@ def writes(client: KazooClient, size: int = VALUE_BYTES) -> bool:
     """Whether the server acknowledges a new value. The history cannot compress it."""
     try:
         client.set_async("/one", os.urandom(size)).get(timeout=WITHIN_S)
-    except (KazooException, KazooTimeoutError):
+    except KazooException, KazooTimeoutError:
         return False
     return True
 

@@ -35,7 +35,7 @@ DEFAULTS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5}
 def grows(client: KazooClient) -> bool:
     try:
         client.create("/grown-", sequence=True)
-    except (SystemZookeeperError, ConnectionLoss):
+    except SystemZookeeperError, ConnectionLoss:
         return False
     return True
 

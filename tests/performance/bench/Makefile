@@ -2,7 +2,7 @@
 # with OpenSSL's headers (libssl-dev) it speaks TLS and SASL, too.
 CC ?= cc
 CFLAGS ?= -O2
-WARN = -std=gnu11 -Wall -Wextra -Wshadow -Wconversion -Wno-sign-conversion
+WARN = -std=gnu23 -Wall -Wextra -Wshadow -Wconversion -Wno-sign-conversion
 
 TLS := $(shell $(CC) -include openssl/ssl.h -E -x c /dev/null >/dev/null 2>&1 && \
 	echo -DHAVE_TLS -lssl -lcrypto)

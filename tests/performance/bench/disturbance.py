@@ -100,7 +100,7 @@ async def _client(
         writer.write(wire.frame(wire.request(xid, wire.SET_DATA, change)))
         try:
             reply = wire.reply(await _frame(reader))
-        except (ConnectionResetError, asyncio.IncompleteReadError):
+        except ConnectionResetError, asyncio.IncompleteReadError:
             return False
         if (reply.xid, reply.err) != (xid, 0):
             raise BenchError(f"set {xid} was answered with xid {reply.xid}, error {reply.err}")

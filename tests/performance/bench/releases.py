@@ -17,7 +17,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from statistics import geometric_mean
-from typing import TypeVar
 
 from tests.harness.data_files import fill
 from tests.harness.servers import folder_for
@@ -38,7 +37,6 @@ SETTINGS = {"frontends": "1", "history.retain": "7d,100GB"}
 WARM_UP = Timing(2.0, 0.0)
 IDLE_CHECK = Timing(0.01, 0.0)
 """So short a load leaves next to no work to the next idle round."""
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -149,7 +147,7 @@ def _round(
     return spent
 
 
-def _on_both(work: Callable[[Contender], T], pair: Sequence[Contender]) -> list[T]:
+def _on_both[T](work: Callable[[Contender], T], pair: Sequence[Contender]) -> list[T]:
     """Do the work on both sides at once. A side's own error is raised before a broken barrier."""
     with ThreadPoolExecutor(2) as threads:
         futures = [threads.submit(work, server) for server in pair]

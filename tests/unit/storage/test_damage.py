@@ -103,7 +103,7 @@ def _verdict_of_open(folder: Path, image: Image, engine: Engine) -> str:
         whole = False
     try:
         tree = dump(folder)
-    except (apsw.Error, UnicodeDecodeError, TreeDamaged):
+    except apsw.Error, UnicodeDecodeError, TreeDamaged:
         tree = {}
     same = whole and durable == image.model.zxid
     same = same and tree == expected(image.model)

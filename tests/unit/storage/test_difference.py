@@ -196,7 +196,7 @@ def test_no_version_or_counter_of_an_existing_znode_decreases(tmp_path: Path, se
         was, now = numbers_of(first[path]), numbers_of(node)
         if node[1][:8] == first[path][1][:8]:  # the czxid
             for earlier, later in pairwise(numbers_of(tree[path]) for tree in states):
-                assert all(map(operator.le, earlier, later)), path
+                assert all(map(operator.le, earlier, later, strict=False)), path
             continue
         assert (now[0] > was[0], now[2] > was[2]) == (True, True), path
         if told(node)[4] != CONTAINER_OWNER or RAW_STAT.unpack(node[1])[9]:

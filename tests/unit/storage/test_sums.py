@@ -74,7 +74,7 @@ def what_becomes(tree: Path, wanted: dict[str, Node]) -> Iterator[str]:
     """Of each node and the sessions; a value that was never written fails the test."""
     try:
         reader = TreeReader(tree)
-    except (apsw.Error, OperatorError, UnicodeDecodeError):
+    except apsw.Error, OperatorError, UnicodeDecodeError:
         yield "refused"
         return
     try:
@@ -89,7 +89,7 @@ def what_becomes(tree: Path, wanted: dict[str, Node]) -> Iterator[str]:
         try:
             assert reader.sessions() in (SESSIONS, {})
             assert len(reader.quotas()) <= 1
-        except (RowDamaged, apsw.Error):
+        except RowDamaged, apsw.Error:
             yield "damaged"
     finally:
         reader.close()

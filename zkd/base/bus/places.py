@@ -74,11 +74,6 @@ def trusted_places(runtime_dir: Path) -> list[Path]:
     return sorted(Path(reach(runtime_dir)).glob("*.trusted")) if runtime_dir.is_dir() else []
 
 
-def is_there(path: str) -> bool:
-    """Return whether a path exists. Avoids pathlib, whose interning of names leaks memory."""
-    return os.path.exists(path)  # noqa: PTH110
-
-
 def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
     """Create the plain Unix socket on which a process receives urgent messages. The supervisor
     calls this before it forks the process, so that no sender connects too early. Raises OSError."""

@@ -202,7 +202,7 @@ def unpack(form: Mapping[str, Any]) -> Query:
     return Statistics(parts, form.get("zxids", ()), form.get("clients", ()), form.get("owners", ()))
 
 
-Orders = Mapping[type, Callable[[Any], Reply | None]]
+Orders = dict[type, Callable[[Any], Reply | None]]
 """A process's handlers for orders (queries that change something, like `Reset`), by class."""
 
 

@@ -36,7 +36,7 @@ from librt.strings import BytesWriter, read_i32_le, write_i32_le
 
 from zkd.base.budget import NOTICES
 from zkd.base.bus.messages import Message, encode
-from zkd.base.bus.places import direct_place, is_there, listen, place
+from zkd.base.bus.places import direct_place, listen, place
 from zkd.base.bus.shared import BUFFER_BYTES, SharedBuffer
 from zkd.base.pieces import Encoded, joined
 from zkd.base.syscalls import memory_file
@@ -147,11 +147,11 @@ class Inbox:
         """Recreate the inbox's socket files in this directory if they are missing. Existing
         connections stay. Raises OSError or ZMQError."""
         path = place(runtime_dir, self._name, self._launch)
-        if not is_there(path):
+        if not Path(path).exists():
             self.socket.bind("ipc://" + path)
             self._receive()  # binding may have used up the signal that something has come
         before = self._listener
-        if before is not None and not is_there(path + "d"):
+        if before is not None and not Path(path + "d").exists():
             self._listener = listen(runtime_dir, self._name, self._launch)
             self._epoll.register(self._listener.fileno(), select.EPOLLIN)
             while self._accept(before):

@@ -11,11 +11,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
-
-T = TypeVar("T")
 
 INT: Final = Struct(">i")
 LONG: Final = Struct(">q")
@@ -145,7 +143,7 @@ class Reader:
         data = self.buffer()
         return None if data is None else text(data)
 
-    def vector(self, item: Callable[[Reader], T]) -> list[T] | None:
+    def vector[T](self, item: Callable[[Reader], T]) -> list[T] | None:
         """Read a count and that many items, each of at least one byte. The count -1 is null, and
         other negative counts are empty."""
         count = self.int_()

@@ -13,7 +13,6 @@ from typing import (
     Annotated,
     Any,
     ClassVar,
-    TypeVar,
     dataclass_transform,
     get_args,
     get_origin,
@@ -22,8 +21,6 @@ from typing import (
 
 from zkd.base.jute import codec
 from zkd.base.jute.codec import Reader
-
-R = TypeVar("R", bound="Record")
 
 
 @dataclass(frozen=True)
@@ -110,14 +107,14 @@ class Record:
         return b"".join([codec.write(getattr(self, name)) for name, codec in self._codecs()])
 
     @classmethod
-    def decode(cls: type[R], reader: Reader) -> R:
+    def decode[R: Record](cls: type[R], reader: Reader) -> R:
         """Read one record. Raises Malformed."""
         record = object.__new__(cls)  # every field is there: the checks of __init__ are not needed
         record.__dict__.update({name: codec.read(reader) for name, codec in cls._codecs()})
         return record
 
     @classmethod
-    def from_bytes(cls: type[R], data: bytes) -> R:
+    def from_bytes[R: Record](cls: type[R], data: bytes) -> R:
         """Read one record; what follows it is ignored, as Apache ZooKeeper does."""
         return cls.decode(Reader(data))
 

@@ -48,7 +48,7 @@ def expand(text: str, settings: Mapping[str, str]) -> str:
                 return settings[key]
         try:
             return _STANDARD[name]()
-        except (KeyError, OSError, RuntimeError):  # a container's user may have no name
+        except KeyError, OSError, RuntimeError:  # a container's user may have no name
             raise KeyError(name) from None
 
     return _REFERENCE.sub(value, text)

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkd.base.blocking import about_to_block
 from zkd.base.errors import OperatorError
@@ -22,8 +22,6 @@ from zkd.base.sasl.digest import DigestService, Keys
 from zkd.base.sasl.gss import KerberosLogin
 from zkd.base.sasl.java_properties import JAAS_FILE
 from zkd.base.system.file_systems import is_local
-
-T = TypeVar("T")
 
 _KEYTAB_TYPE: Final = re.compile(r"^(?:(?:ANY:)?FILE|SRVTAB):", re.IGNORECASE)
 
@@ -44,7 +42,7 @@ class KnownLogins:
         return bool(self.users or self.own or self.kerberos)
 
 
-class WatchedFile(Generic[T]):
+class WatchedFile[T]:
     """The parsed content of a file, which is read again when the file has changed."""
 
     def __init__(self, path: Path, read: Callable[[Path], T]) -> None:

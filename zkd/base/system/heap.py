@@ -61,8 +61,7 @@ def share_one_heap() -> None:
 def free_scattered_objects() -> None:
     """Free what Python keeps of finished tasks: garbage cycles, its lists of free objects, and the
     names in its cache of attribute lookups. Each of these objects can hold an arena of 1 MiB."""
-    clear_caches = getattr(sys, "_clear_internal_caches", None)  # since Python 3.13
-    (clear_caches or sys._clear_type_cache)()
+    sys._clear_internal_caches()
     gc.collect()
 
 

@@ -10,14 +10,12 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 FRESH_S: Final = 30.0
 
 
-class Known(Generic[T]):
+class Known[T]:
     """The last answer of a lookup. One thread at a time looks it up. Safe for threads."""
 
     def __init__(self, look_up: Callable[[], T], fresh_s: float = FRESH_S) -> None:

@@ -143,7 +143,7 @@ def _needs(store: Revocations, chain: Sequence[x509.Certificate]) -> list[_Need]
 def _is_ca(certificate: x509.Certificate) -> bool:
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:
         return False
 
 
@@ -156,5 +156,5 @@ def _may_have_signed(ca: x509.Certificate, crl: RevocationList) -> bool:
     try:
         key: Any = ca.public_key()
         return crl.signature_algorithm_oid in WEAK_SIGNATURES or crl.is_signature_valid(key)
-    except (TypeError, ValueError, UnsupportedAlgorithm):
+    except TypeError, ValueError, UnsupportedAlgorithm:
         return True

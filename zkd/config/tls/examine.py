@@ -66,7 +66,7 @@ def share_a_ca(one: StoreSettings, other: StoreSettings) -> bool:
         ours, theirs = anchors(one, ""), anchors(other, "")
         if not set(map(_key_id, ours)).isdisjoint(map(_key_id, theirs)):
             return True
-    except (OperatorError, ValueError):
+    except OperatorError, ValueError:
         return one.trust_store_location == other.trust_store_location
     return any(has_issued(ca, issued) for ca in ours for issued in theirs)
 
@@ -85,7 +85,7 @@ def has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
     """Whether a certificate has the name and the signature of this CA."""
     try:
         certificate.verify_directly_issued_by(ca)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 
@@ -240,7 +240,7 @@ def subjects(found: Sequence[x509.Certificate]) -> str:
 def _has_short_key(certificate: x509.Certificate) -> bool:
     try:
         key = certificate.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return False
     return isinstance(key, rsa.RSAPublicKey) and key.key_size < RSA_BITS_MIN
 

@@ -64,7 +64,7 @@ class _ChainCheck:
         digest = hashlib.sha256(presented).digest()
         if connection.session_reused:
             return "" if digest in self._admitted else "the resumed session was not admitted"
-        # The public method needs Python 3.13, and gives no serial numbers.
+        # The public method gives no serial numbers.
         for certificate in connection._sslobj.get_verified_chain():
             serial = int(certificate.get_info()["serialNumber"], 16)
             if reason := self._revocations.refusal(serial, certificate.public_bytes().encode()):

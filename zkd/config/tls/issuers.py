@@ -17,7 +17,7 @@ from ctypes import c_char_p, c_int, c_void_p
 from functools import cache
 from typing import Any, Final
 
-TESTED_PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
+TESTED_PYTHONS: Final = ("3.14", "3.15")
 """The versions of CPython on which tests/project/installs/test_issuers.py runs this module. Another
 build may have another layout of its objects, and a wrong address would crash the process."""
 _CheckIssued: Final = ctypes.CFUNCTYPE(c_int, c_void_p, c_void_p, c_void_p)
@@ -58,7 +58,7 @@ def can_distinguish() -> bool:
 def _may_have_namesakes(context: ssl.SSLContext) -> bool:
     try:
         cas = context.get_ca_certs()
-    except (ValueError, ssl.SSLError):  # Python cannot decode a field that OpenSSL ignores
+    except ValueError, ssl.SSLError:  # Python cannot decode a field that OpenSSL ignores
         return True
     return len({"".join(repr(ca["subject"]).casefold().split()) for ca in cas}) < len(cas)
 
@@ -75,7 +75,7 @@ def _library() -> ctypes.PyDLL | None:
         for name, (result, *arguments) in _SIGNATURES.items():
             function = getattr(library, name)
             function.restype, function.argtypes = result, arguments
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return library if library.OpenSSL_version(0).decode() == ssl.OPENSSL_VERSION else None
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
@@ -22,7 +22,6 @@ from zkd.storage.apache.snapshot_file import FormatError, SnapshotReader, open_s
 from zkd.storage.repair.check import Progress
 from zkd.storage.treefile.schema import FRESH_NODES
 
-Item = TypeVar("Item")
 PROGRESS_EVERY: Final = 100
 COUNTER: Final = 0xFFFFFFFF
 """The part of a zxid that counts within an epoch."""
@@ -47,7 +46,9 @@ class SourceState:
     warnings: list[str] = field(default_factory=list)
 
 
-def counted(items: Iterable[Item], what: str, total: int, progress: Progress) -> Iterator[Item]:
+def counted[Item](
+    items: Iterable[Item], what: str, total: int, progress: Progress
+) -> Iterator[Item]:
     """Yield `items`, and report their number to `progress`. `total` is 0 if it is not known."""
     done = 0
     for done, item in enumerate(items, 1):

@@ -116,7 +116,7 @@ def amend(store: Store, file: SegmentFile, callers: Callers) -> None:
         return
     try:
         segment = Timeline(store, file.timeline, ()).read(file)
-    except (Missing, Damaged):
+    except Missing, Damaged:
         return
     sessions = segment.sessions()
     if added := [caller for caller in lacking if caller.session in sessions]:

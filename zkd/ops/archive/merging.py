@@ -107,7 +107,7 @@ class HistoryMerger:
         for file in group:
             try:
                 segment = timeline.read(file)
-            except (Missing, Damaged):  # its neighbors are joined by the next call
+            except Missing, Damaged:  # its neighbors are joined by the next call
                 self._final.add(file.name)
                 break
             # A caller that was still connected must not stand for the later parts.

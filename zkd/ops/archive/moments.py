@@ -44,7 +44,7 @@ def time_in(text: str, now_ms: float, zone: tzinfo | None = UTC) -> Moment | Non
     try:
         at = datetime.fromisoformat(text.upper().removesuffix(" UTC") if "-" in text else "")
         return Moment(time_ms=round(at.replace(tzinfo=at.tzinfo or zone).timestamp() * 1000))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 
@@ -57,7 +57,7 @@ def zoned_time_in(text: str, now_ms: float) -> Moment | None:
         return None
     try:
         spellings = _spelled(local, None), _spelled(utc, UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     raise AmbiguousValue(
         f"'{text}' has no time zone, and this host does not use UTC; specify {spellings[0]} for "

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import closing, contextmanager
 from functools import lru_cache, partial
 from struct import Struct
@@ -18,7 +19,7 @@ import apsw
 
 from zkd.base import budget
 from zkd.base.checksums import crc32
-from zkd.ops.archive.packing import OPTIONS, index_frame, packed, read_index, zstd
+from zkd.ops.archive.packing import OPTIONS, index_frame, packed, read_index
 
 PIECE_BYTES: Final = 512 << 10
 PIECES_HELD: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET) // PIECE_BYTES

@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Iterable, Iterator
+from compression import zstd
 from struct import Struct
 from typing import BinaryIO, Final
 
 from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
-
-if sys.version_info >= (3, 14):
-    from compression import zstd as zstd
-else:
-    from backports import zstd as zstd
 
 PIECE_BYTES: Final = 1 << 20
 BLOCK_BYTES: Final = 128 << 10

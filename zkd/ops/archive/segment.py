@@ -122,7 +122,7 @@ class Segment(Sequence[bytes]):
 
     def __iter__(self) -> Iterator[bytes]:
         offsets = self._offsets
-        return map(self.content.__getitem__, map(slice, offsets, offsets[1:]))
+        return map(self.content.__getitem__, map(slice, offsets, offsets[1:], strict=False))
 
     def part(self, after: int, upto: int) -> Segment | None:
         """The transactions above `after` up to `upto`; None if there are none."""

@@ -90,7 +90,7 @@ class Timeline:
         """The timeline's manifest; None if it is missing or damaged."""
         try:
             return self.manifest
-        except (Damaged, Missing):
+        except Damaged, Missing:
             return None
 
     @property

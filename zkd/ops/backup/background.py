@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
-from typing import Final, NoReturn
+from typing import Final, NoReturn, cast
 
 import apsw
 
@@ -81,7 +81,7 @@ class BackgroundSnapshot:
             self._pause_s = min(2 * self._pause_s, RETRY_MAX_S)
             return [], 0
         self.error, self._pause_s = None, RETRY_S
-        return result
+        return cast(SentSnapshots, result)
 
     def cancel(self) -> None:
         """End the child and its command. A snapshot in the outbox stays there."""

@@ -171,7 +171,7 @@ class SessionLink:
                 if granted.timeOut > 0:
                     self._log_in(link, host)
                     self._serve(link, granted)
-        except (ConnectionResetError, BrokenPipeError, ssl.SSLEOFError):
+        except ConnectionResetError, BrokenPipeError, ssl.SSLEOFError:
             self.trouble = _ENDED_TLS if self._tls else _ENDED
         except OSError as error:
             self.trouble = str(error.strerror or error)

@@ -7,7 +7,6 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl import gss, jaas
@@ -24,8 +23,6 @@ from zkd.ops.client.login import SERVICE
 from zkd.ops.client.profile import Warn
 from zkd.ops.client.tls import Tls
 from zkd.ops.client.words import ask, parse_srvr
-
-A = TypeVar("A", bound=Access)
 
 _NOT_APPLIED = ("ssl.ocsp", "ssl.enabledProtocols", "ssl.ciphersuites")
 
@@ -48,7 +45,7 @@ class JavaClient:
 
     values: Mapping[str, str]
 
-    def applied_to(self, access: A) -> A:
+    def applied_to[A: Access](self, access: A) -> A:
         """Return `access` with the TLS and the SASL login that the properties specify."""
         if self._is_on("client.secure", default=False):
             if access.ca or access.cert:

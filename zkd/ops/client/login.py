@@ -20,7 +20,7 @@ AUTH_XID: Final = -4
 TIMEOUT_MAX_MS: Final = 2**31 - 1
 NO_PASSWORD: Final = bytes(16)
 
-Exchange = Generator[bytes, bytes, None]
+Exchange = Generator[bytes, bytes]
 """Yields each frame to send. It is sent the reply without its length, or b"" if the server has
 closed the connection."""
 

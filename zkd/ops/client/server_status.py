@@ -175,7 +175,7 @@ def _ask_words(status: ServerStatus, timeout_s: float, tls: Tls | None) -> tuple
     except TimeoutError:
         _guess(status, tls, is_closed=False)
         return "", ""
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         _guess(status, tls, is_closed=True)
         return "", ""
     except OSError as error:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute import records as rec
@@ -26,8 +26,6 @@ from zkd.ops.client.connection import Answer, SessionLink
 from zkd.ops.client.requests import REQUEST_MAX, WireRequest
 from zkd.ops.client.tls import Tls
 from zkd.tree.paths import KEEPER_FLAGS
-
-Item = TypeVar("Item")
 
 DATA, EXIST, CHILD, PERSISTENT, RECURSIVE = range(5)
 """Kinds of watches, in the order of setWatches2."""
@@ -486,7 +484,7 @@ class Client:
         return requests
 
 
-def ahead(sending: Iterator[Item], count: int) -> Iterator[Item]:
+def ahead[Item](sending: Iterator[Item], count: int) -> Iterator[Item]:
     """Yield the items of an iterator that sends requests, while `count` of them are in progress."""
     waiting = deque(islice(sending, count))
     while waiting:

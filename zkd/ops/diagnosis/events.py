@@ -102,7 +102,7 @@ def _content(target: Target) -> tuple[bytes, Path | None]:
         source = target.files.data_dir
     try:
         return (source / FILE_NAME).read_bytes(), source
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         what = "there is no such directory"
         if source.is_dir():
             what = f"this directory has no {FILE_NAME}"

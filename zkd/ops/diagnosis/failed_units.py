@@ -18,7 +18,7 @@ def failed_units() -> Iterator[Problem]:
     """Yield a problem for each unit of a server whose last run has failed; none without systemd."""
     try:
         shown = subprocess.run(_SHOW.split(), capture_output=True, timeout=WAIT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return
     for properties in shown.stdout.decode(errors="replace").split("\n\n"):
         unit = values_in(properties, "=")

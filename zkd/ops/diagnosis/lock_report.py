@@ -135,7 +135,7 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
         try:
             sockets = sockets_at(target, server)
             own, is_member = _by_sockets(sockets, wanted(), target.timeout_s)
-        except (OperatorError, OSError, ZMQError):
+        except OperatorError, OSError, ZMQError:
             by_words[server] = _by_word(server, target)
             owners.update(by_words[server] | owners)
             return

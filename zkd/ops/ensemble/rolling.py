@@ -313,7 +313,7 @@ class StopWatch:
             srvr = ask(*address_of(self._before.server), "srvr", self._timeout_s, self._tls)
         except ConnectionRefusedError:
             return True
-        except (ConnectionError, SSLEOFError):
+        except ConnectionError, SSLEOFError:
             srvr = ""
         except OSError:
             self.silent = True

@@ -179,7 +179,7 @@ class _Asking:
         try:
             sockets = listeners.folder_of(*address_of(shared.server))
             replies = ask_members(sockets, "facts", {}, only=[line.id])
-        except (OperatorError, OSError):
+        except OperatorError, OSError:
             return _checked(line, shared)
         places = replies.answers.get(line.id, {}).get("client_addresses")
         if replies.own_id == line.id:
@@ -262,5 +262,5 @@ def _zxid_at(server: str, access: Access) -> int | None:
     try:
         srvr = ask(*address_of(server), "srvr", access.timeout_s, access.context())
         return int(parse_srvr(srvr)["zxid"], 16)
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return None

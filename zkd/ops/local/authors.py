@@ -65,7 +65,7 @@ def _completed(changes: list[HistoryEntry], config: Config, late: set[str]) -> l
     try:
         question = {"transactions": wanted}
         replies = members.ask(folder_of_server(config), AUTHORS, question, late=late)
-    except (OperatorError, OSError):
+    except OperatorError, OSError:
         text = "This server does not run or respond, so the other members were not asked."
         why = Reason("not_running", text)
         for change in lacking:

@@ -116,7 +116,7 @@ def recent_callers(config: Config) -> list[Caller]:
         folder = folder_of_server(config)
         launches = living(folder, "frontend")
         answers = _ask(folder, launches, Statistics(["callers"]), CALLERS_WITHIN_S)
-    except (OperatorError, OSError, ZMQError):
+    except OperatorError, OSError, ZMQError:
         return []
     return [Caller.of(row) for answer in answers.values() for row in answer.get("callers", ())]
 
@@ -216,6 +216,4 @@ def _asking(folder: Path, launches: dict[str, int], query: Query) -> Iterator[Wa
         yield wait
     finally:
         bus.close(linger_ms=0)
-        with suppress(FileNotFoundError):
-            # pathlib would intern each new name, and Python 3.12 never frees an interned string.
-            os.unlink(place(folder, name, launch))  # noqa: PTH108
+        Path(place(folder, name, launch)).unlink(missing_ok=True)

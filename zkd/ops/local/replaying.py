@@ -5,15 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import ParamSpec, TypeVar
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.storage.errors import LOG_DAMAGE, RowsPurged
 from zkd.storage.treefile.reader import open_tree
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 def can_replay_again(config: Config, base: int, error: BaseException) -> bool:
@@ -26,7 +22,7 @@ def can_replay_again(config: Config, base: int, error: BaseException) -> bool:
         return tree.zxid > base
 
 
-def passing_damage(config: Config, replay: Callable[P, T]) -> Callable[P, T]:
+def passing_damage[**P, T](config: Config, replay: Callable[P, T]) -> Callable[P, T]:
     """Wrap a function that replays the server's log, so that it begins again after damage. One
     flush passes all damage in the log, so a second error has another cause, and is raised."""
 

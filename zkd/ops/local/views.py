@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkd.base.escape import visible
 from zkd.base.units import hexadecimal
@@ -26,7 +26,6 @@ from zkd.telemetry.status.top import SessionCost, TopLists, TopRow, joined_lists
 
 Ask = Callable[[str, Mapping[str, Any]], Replies]
 """Asks some members about a topic, with these arguments."""
-T = TypeVar("T", TimelineEvent, TopRow, SessionCost)
 
 NAMED_MAX: Final = 5000
 """The most sessions that a question names. For more, each member sends all its connections."""
@@ -55,7 +54,7 @@ def of_others(replies: Replies) -> Replies:
     return replace(replies, silent=silent)
 
 
-def _made(kind: type[T], row: Mapping[str, Any]) -> T:
+def _made[T: (TimelineEvent, TopRow, SessionCost)](kind: type[T], row: Mapping[str, Any]) -> T:
     """An object from its JSON fields, without those that only a later release knows."""
     return kind(**{field.name: row[field.name] for field in fields(kind) if field.name in row})
 

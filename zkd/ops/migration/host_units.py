@@ -112,7 +112,7 @@ def start_zkd(record: MigrationRecord, say: Callable[[str], None]) -> None:
         for path in files:
             try:
                 _write(path, unit_files.stand_in(record.new.unit))
-            except (OperatorError, OSError):
+            except OperatorError, OSError:
                 if path.parent != _SPARE_UNITS:
                     raise
                 say(f"warning: {path} cannot be written, so keep {record.old_unit_file}")

@@ -205,7 +205,7 @@ def _running() -> Iterator[OldServer]:
             try:
                 if server := _of_process(process, words):
                     yield server
-            except (OSError, psutil.Error):  # the process has exited
+            except OSError, psutil.Error:  # the process has exited
                 continue
             except OperatorError:  # an argument file is gone
                 if {jvm.QUORUM_MAIN, jvm.STANDALONE_MAIN} & set(words):

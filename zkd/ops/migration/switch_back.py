@@ -87,7 +87,7 @@ def _ending_sessions(order: MigrationOrder, record: MigrationRecord, config: Con
                 return ""
             with closing(current_tree(config, MAX_ZXID)) as tree:
                 ending = sorted(one for one in tree.sessions() if is_set or is_keyed(one))
-    except (OperatorError, OSError, apsw.Error):  # damage must not prevent a rollback
+    except OperatorError, OSError, apsw.Error:  # damage must not prevent a rollback
         order.say(f"warning: sessions that were opened since the migration has finished {fate}")
         return ""
     if not ending:
@@ -174,7 +174,7 @@ def _stop_zkd(order: MigrationOrder, record: MigrationRecord) -> None:
         if record.is_exported:
             old_data.export(record, config, order.progress)
             order.say(f"exported zkd's data to {record.old_dirs[0]}")
-    except (OperatorError, OSError):
+    except OperatorError, OSError:
         record.enter(MigrationStage.STARTING)
         host_units.start_zkd(record, order.say)
         host_units.resume_bound_units(record)
@@ -201,7 +201,7 @@ def last_zxid(log_dir: Path) -> int:
     try:
         with leaving_no_trace(), closing(LogReader(find_log(log_dir))) as log:
             return log.last()
-    except (OperatorError, apsw.Error):
+    except OperatorError, apsw.Error:
         return -1
 
 

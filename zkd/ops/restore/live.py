@@ -226,7 +226,7 @@ def user() -> str:
     """Who runs this command, as USER@HOST."""
     try:
         name = os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # a container's user may have no name
+    except KeyError, OSError:  # a container's user may have no name
         name = str(os.getuid())
     return f"{name}@{socket.gethostname()}"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkd.base.escape import printable
 from zkd.base.units import hexadecimal
@@ -27,7 +27,6 @@ _REASONS: Final = {
 """Why a znode does not get its earlier state."""
 NEWER_NAMED: Final = 3
 """An author's newer states are only counted beyond this number, as they are probably routine."""
-_Key = TypeVar("_Key")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,13 +100,13 @@ class Remains:
         return {name: items[:limit] for name, items in lists.items()} | {"history_gap": self.gap}
 
 
-def _grouped(
-    pairs: Iterable[tuple[str, _Key]], *, apart: bool = False
-) -> list[tuple[_Key, list[str]]]:
+def _grouped[Key](
+    pairs: Iterable[tuple[str, Key]], *, apart: bool = False
+) -> list[tuple[Key, list[str]]]:
     """Return each key with its paths. With `apart`, each path is a group."""
     if apart:
         return [(key, [path]) for path, key in pairs]
-    groups: dict[_Key, list[str]] = {}
+    groups: dict[Key, list[str]] = {}
     for path, key in pairs:
         groups.setdefault(key, []).append(path)
     return list(groups.items())

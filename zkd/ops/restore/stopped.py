@@ -245,7 +245,7 @@ def _require_own(past: PastTree, server: Config) -> None:
     with ExitStack() as stack:
         try:
             present = stack.enter_context(present_tree(server, None))
-        except (OperatorError, apsw.Error):  # lost or damaged data is a reason to restore
+        except OperatorError, apsw.Error:  # lost or damaged data is a reason to restore
             if not past.is_own:
                 folders = server.data_dir, server.data_log_dir
                 require_related(past.ensemble, past.where, *folders, "--other-ensemble")

@@ -203,7 +203,7 @@ def _write(
                 form.write(tree, temporary)
                 _verify(form, temporary, tree.zxid)
         _publish(temporary, path)
-    except (OperatorError, apsw.CorruptError):
+    except OperatorError, apsw.CorruptError:
         raise
     except FileExistsError as error:
         raise OperatorError(

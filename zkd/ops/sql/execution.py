@@ -92,7 +92,7 @@ def _rows(
     target: Target,
     limits: AbstractContextManager[None],
     sources: AbstractContextManager[dict[str, Rows]],
-) -> Generator[Row, None, None]:
+) -> Generator[Row]:
     try:
         with limits, sources as opened, closing(query):
             yield from query.rows(opened)
@@ -177,7 +177,7 @@ def _connections(
         members = member_views.all_members(sockets, member_views.LONG_S)
         asked = members if of_all else member_views.this_member(sockets)
         joined = member_views.connections(asked, None, sessions.FIELDS)
-    except (OperatorError, OSError):
+    except OperatorError, OSError:
         return _own_connections(config)
     for line in member_views.of_others(joined.replies).warnings():
         warn(f"zkd: {line}")
@@ -190,7 +190,7 @@ def _own_connections(config: Config) -> dict[int, dict[str, Any]]:
     """Ask the front-ends, if the admin process does not answer."""
     try:
         answers = ask(config, ("frontend",), Statistics(["connections"]))
-    except (OperatorError, OSError, ZMQError):
+    except OperatorError, OSError, ZMQError:
         return {}
     rows = (connection for answer in answers.values() for connection in answer["connections"])
     return {

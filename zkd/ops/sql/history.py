@@ -98,7 +98,7 @@ def rows(
     missing authors; it is None for a backup. All searches of a command share `late`."""
     zxids = bounds(conditions, "zxid")
     times = bounds([*conditions, *in_ms(conditions, "time", "time_ms")], "time_ms")
-    since, until = map(Moment, zxids, times)
+    since, until = map(Moment, zxids, times, strict=False)
     path = equal_text(conditions, "path")
     top = prefix(conditions, "path").rpartition("/")[0] or "/"
     steps: Counter[str] = Counter()

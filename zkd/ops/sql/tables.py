@@ -213,5 +213,5 @@ def time_of(time_ms: int) -> str | None:
     """A time in ms since 1970 as text; None if it is outside of the calendar."""
     try:
         return stamp(time_ms / 1000)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return None

@@ -34,7 +34,7 @@ def decode(zxid: int, body: bytes) -> Commit:
     """Return the commit of a transaction: TxnHeader, record, optional digest. Raises Malformed."""
     try:
         return _decode_common(zxid, body) or decode_records(zxid, body)
-    except (struct.error, UnicodeDecodeError):
+    except struct.error, UnicodeDecodeError:
         return decode_records(zxid, body)
 
 

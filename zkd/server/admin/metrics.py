@@ -112,7 +112,7 @@ def supervisor_dump(pid: int) -> Dump:
             "zkd_process_resident_bytes": {"supervisor": process.memory_info().rss},
             "zkd_process_cpu_seconds_total": {"supervisor": sum(process.cpu_times()[:2])},
         }
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return {}
 
 

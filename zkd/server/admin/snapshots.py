@@ -197,7 +197,7 @@ class Snapshots:
                 continue
             try:
                 self.take(self._config.snapshot_format, scheduled=True)
-            except (OperatorError, OSError, TimeoutError):
+            except OperatorError, OSError, TimeoutError:
                 failed_at = time.monotonic()
 
     def _wait_until_due(self, interval_s: float) -> bool:

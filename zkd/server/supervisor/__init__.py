@@ -11,6 +11,6 @@ dry_run.py         `zkd config check`: the refusals of a start, without a start
 
 import warnings
 
-# mypyc's runtime cancels an `await` by a call that Python 3.12 deprecates. Under
+# mypyc's runtime cancels an `await` by a call that Python deprecates. Under
 # PYTHONWARNINGS=error, that warning would replace the cancellation. Children inherit the filter.
 warnings.filterwarnings("ignore", r"the \(type, exc, tb\) signature of throw", DeprecationWarning)

@@ -286,7 +286,7 @@ def is_snapshot(path: Path) -> bool:
     try:
         with open_snapshot(path) as file:
             return file.read(len(SNAPSHOT_MAGIC)) == SNAPSHOT_MAGIC
-    except (FormatError, OSError, EOFError, SnappyError, zlib.error):
+    except FormatError, OSError, EOFError, SnappyError, zlib.error:
         return False
 
 

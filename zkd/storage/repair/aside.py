@@ -126,7 +126,7 @@ def common_zxid(folder: Path) -> int | None:
     """Return the last zxid that the files moved to `folder` share with their replacements."""
     try:
         return int(json.loads((folder / ABOUT).read_text())["common_zxid"], 16)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -183,7 +183,7 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
     try:
         with closing(TreeReader(path, tree_id=meta.id)) as reader:
             return reader.zxid
-    except (apsw.Error, OperatorError, UnicodeDecodeError):
+    except apsw.Error, OperatorError, UnicodeDecodeError:
         return None
 
 
@@ -274,7 +274,7 @@ def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
     try:
         with closing(LogReader(find_log(log_dir))) as log:
             meta = log.meta()
-    except (apsw.Error, OperatorError, UnicodeDecodeError):
+    except apsw.Error, OperatorError, UnicodeDecodeError:
         return []
     path = tree_path(data_dir, meta.generation)
     findings = check_tree_file(path, meta.id, contents=False)

@@ -51,7 +51,7 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
             tree_id, generation, zxid = tree.id, tree.generation, tree.zxid
         if not _is_lost(log_dir / LOG_NAME, tree_id, generation, settings):
             return ""
-    except (apsw.Error, OperatorError, UnicodeDecodeError):
+    except apsw.Error, OperatorError, UnicodeDecodeError:
         return ""
     draft = log_dir / (LOG_NAME + SAVED)
     remove_tree(draft)
@@ -80,6 +80,6 @@ def _is_lost(path: Path, tree_id: bytes, generation: int, settings: StorageSetti
     try:
         with closing(LogReader(path, vfs=settings.vfs)) as log:
             meta = log.meta()
-    except (apsw.CorruptError, apsw.NotADBError):
+    except apsw.CorruptError, apsw.NotADBError:
         return True
     return meta.generation == 0 or (meta.id == tree_id and meta.generation < generation)

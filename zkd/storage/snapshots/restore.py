@@ -267,13 +267,13 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
     for folder in dict.fromkeys((snapshot.parent, log_dir, log_dir / snapshot.parent.name)):
         try:
             log = LogReader(find_log(folder))
-        except (apsw.Error, OperatorError):
+        except apsw.Error, OperatorError:
             continue
         try:
             if log.meta().id == reader.id:
                 yield from log.read(reader.zxid)
                 return
-        except (apsw.Error, OperatorError, UnicodeDecodeError):
+        except apsw.Error, OperatorError, UnicodeDecodeError:
             return
         finally:
             log.close()

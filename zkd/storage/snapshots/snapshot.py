@@ -129,7 +129,7 @@ def _is_empty(data_dir: Path, log_dir: Path) -> bool:
             for _, body in log.read(tree.zxid, log.last()):
                 state.apply(body)
             return state.node_count <= EMPTY_NODES
-    except (OperatorError, apsw.Error, Malformed, UnicodeDecodeError):
+    except OperatorError, apsw.Error, Malformed, UnicodeDecodeError:
         return False
 
 

@@ -118,7 +118,7 @@ def _may_have_served(folders: Folders, name: str) -> bool:
     try:
         with leaving_no_trace(), closing(LogReader(find_log(folders.log))) as log:
             return log.first() is not None or log.last() != common_zxid(folders.log / name)
-    except (apsw.Error, OperatorError, UnicodeDecodeError):
+    except apsw.Error, OperatorError, UnicodeDecodeError:
         return True
 
 
@@ -208,7 +208,7 @@ def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
         return
     try:
         log = LogWriter(path, cache_bytes=settings.log_cache_bytes)
-    except (apsw.CorruptError, apsw.NotADBError, OperatorError):
+    except apsw.CorruptError, apsw.NotADBError, OperatorError:
         return  # it was damaged before: the next start reports that
     with closing(log):
         if log.meta.accepted_epoch < claims.accepted_epoch:

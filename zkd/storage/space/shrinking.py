@@ -113,7 +113,7 @@ class FreePages:
             source = apsw.Connection(str(copy), apsw.SQLITE_OPEN_READONLY, db.open_vfs)
             with closing(source), db.backup("main", source, "main") as backup:
                 backup.step()
-        except (apsw.Error, OSError):  # if the cause is the file itself, `_move` meets it too
+        except apsw.Error, OSError:  # if the cause is the file itself, `_move` meets it too
             self._copy_at = time.monotonic() + UNUSED_S
             return False
         finally:

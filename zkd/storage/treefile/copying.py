@@ -124,7 +124,7 @@ def finish_copy(path: Path, edit: Edit, progress: PageProgress = quiet) -> Verif
                 return None
     except database.DISK_ERRORS:
         raise
-    except (apsw.Error, TreeDamaged, UnicodeDecodeError, TypeError):  # damage has any type
+    except apsw.Error, TreeDamaged, UnicodeDecodeError, TypeError:  # damage has any type
         return None
     return verify_pages(path, progress, wipes=True)
 

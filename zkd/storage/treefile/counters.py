@@ -47,7 +47,7 @@ class TopCounters:
             self._top = {str(path): int(count).to_bytes(4, "big") for path, count in top}
             self.floor = int(floor).to_bytes(4, "big")
             self._place = None
-        except (ValueError, TypeError, OverflowError):
+        except ValueError, TypeError, OverflowError:
             self._top = {}
 
     def store(self) -> str | None:

@@ -73,7 +73,7 @@ class Descent:
         self.is_awaited = False
         try:
             self.page = max(self._follow(page), 0) if self.steps < STEPS_MAX else 0
-        except (IndexError, OverflowError, ValueError):
+        except IndexError, OverflowError, ValueError:
             self.page = 0
 
     def _follow(self, page: bytes) -> int:

@@ -143,7 +143,7 @@ class Prefetcher:
                 self._index_root = roots.get("path", 0)
                 self._table_root = roots.get("node", 0)
                 self._file = syscalls.PageCache(descriptor(self._db, self._path), PAGE_BYTES)
-            except (apsw.Error, OSError, UnicodeError):
+            except apsw.Error, OSError, UnicodeError:
                 self.credit = 0
                 return False
         return True

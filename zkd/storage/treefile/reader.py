@@ -11,7 +11,7 @@ from contextlib import closing
 from operator import length_hint
 from pathlib import Path
 from time import monotonic
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import apsw
 
@@ -56,10 +56,9 @@ SLOW_S: Final = 0.0001
 SLICE: Final = 256
 """The number of rows that one query reads while a subtree is walked."""
 SLICE_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
-AnyRow = TypeVar("AnyRow", bound=tuple[Any, ...])
 
 
-def first_rows(rows: Iterable[AnyRow], limit: int) -> list[AnyRow]:
+def first_rows[AnyRow: tuple[Any, ...]](rows: Iterable[AnyRow], limit: int) -> list[AnyRow]:
     """Take rows that begin as a `Row` does, until there are `limit` or they have SLICE_BYTES."""
     taken: list[AnyRow] = []
     size = 0

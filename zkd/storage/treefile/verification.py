@@ -79,7 +79,7 @@ def verify_pages(
             require(nodes.owners == _listed_owners(tree.db))
             require(all(isinstance(timeout, int) for timeout in tree.sessions().values()))
             return VerifiedTree(tree.zxid, nodes.count, digest, nodes.longest)
-    except (ValueError, IndexError, OverflowError, apsw.Error, TreeDamaged):
+    except ValueError, IndexError, OverflowError, apsw.Error, TreeDamaged:
         return None
 
 

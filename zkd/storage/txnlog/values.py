@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from struct import Struct
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import apsw
 
@@ -44,8 +44,6 @@ FILE_BYTES: Final = 16 << 20
 LARGE_BYTES: Final = 1024
 """The size from which a transaction counts as large, unless the threshold of a batch is lower."""
 IOV_MAX: Final = 1024
-
-T = TypeVar("T")
 
 
 def is_reference(body: object) -> bool:
@@ -222,7 +220,7 @@ class ValueReader:
         """The descriptor of each open file, and its size when it was opened."""
         self._missing: set[int] = set()
 
-    def run(self, read: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Call `read`, which queries rows and passes them to `body`. A read transaction does not
         keep files from being removed, so `read` is repeated once for each file that is missing."""
         try:

@@ -117,7 +117,7 @@ class Summary:
         """Each value this many times, at the price of a few: for batches with one latency each."""
         if not values:
             return
-        total = sum(map(mul, values, times))
+        total = sum(map(mul, values, times, strict=False))
         some = choices(values, times, k=len(values)) if max(times) > 1 else values
         self.add_sum(sum(times), total, min(values), max(values), *some)
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 import os
 import resource
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from zkd.base import installation
 from zkd.telemetry.metrics.descriptors import open_files, open_files_max
@@ -50,7 +50,6 @@ from zkd.telemetry.metrics.table import (
 __all__ = ["Dump", "Metrics", "Sizes", "Summary", "merge", "resident_bytes"]
 
 Dump = dict[str, Any]
-T = TypeVar("T")
 
 
 class Metrics:
@@ -122,7 +121,7 @@ class Metrics:
         self._gauges.pop(name, None)
         self._objects.pop(name, None)
 
-    def _make(self, name: str, kinds: tuple[MetricType, ...], new: Callable[[], T]) -> T:
+    def _make[T](self, name: str, kinds: tuple[MetricType, ...], new: Callable[[], T]) -> T:
         _spec(name, *kinds)
         if name not in self._objects:
             self._objects[name] = new()

@@ -136,7 +136,7 @@ def _decoded(data: bytes) -> str:
 def _object(data: bytes) -> dict[str, Any]:
     try:
         record = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return record if isinstance(record, dict) else {}
 

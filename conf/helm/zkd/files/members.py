@@ -36,7 +36,7 @@ def answer_in(message: bytes) -> str:
     return EMPTY if vote.state == LOOKING else SILENT
 
 
-def answers(file: Path) -> Generator[dict[int, str], None, None]:
+def answers(file: Path) -> Generator[dict[int, str]]:
     """Yield every second, without an end, each other pod's answer on its present connection."""
     config = load(file)
     others = settings.election_addresses(config.servers)

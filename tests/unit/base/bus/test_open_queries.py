@@ -3,7 +3,6 @@ messages."""
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -16,7 +15,6 @@ from zkd.base.bus.messages import KeepMessage, QueryMessage, decode
 from zkd.base.bus.open_queries import OpenQueries, OpenQuery
 from zkd.base.bus.places import TRANSPORTS, listen
 from zkd.base.bus.queries import Statistics
-from zkd.ops.local.processes import asking, living
 
 LIMIT_S = 30.0
 LAUNCHES = {"admin": 1, "peer": 2, "storage": 3}
@@ -139,15 +137,3 @@ def test_single_messages_follow_a_change_of_the_socket_directory(
         sender.stay_reachable(moved)
         sender.send("peer", 2, KeepMessage(1))
         assert decode(take(receiver)).zxid == 1
-
-
-def test_periodic_work_interns_no_name_of_a_socket(
-    buses: dict[str, Bus], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Python 3.12 never frees such a string. Other versions enlarge their table in the end."""
-    interned: list[str] = []
-    monkeypatch.setattr(sys, "intern", lambda text: interned.append(text) or text)
-    buses["peer"].stay_reachable(tmp_path)
-    with asking(tmp_path, LAUNCHES, Statistics([])):
-        assert living(tmp_path) == LAUNCHES
-    assert not [text for text in interned if text.startswith(("console", "peer"))]

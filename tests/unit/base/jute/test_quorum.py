@@ -161,7 +161,7 @@ def test_a_large_packet_may_be_cut_anywhere(ids) -> None:
     for first in (1, 15, 16, 19, 20, 21, 2 * PIECE_BYTES):
         for last in range(end - 45, end + 45):
             decoder, cuts = PacketDecoder(), [0, first, first + 2, first + 5, last, len(raw)]
-            pieces = map(raw.__getitem__, map(slice, cuts, cuts[1:]))
+            pieces = map(raw.__getitem__, map(slice, cuts, cuts[1:], strict=False))
             assert [packet for piece in pieces for packet in decoder.feed(piece)] == packets
             assert decoder.held_bytes == 0
 

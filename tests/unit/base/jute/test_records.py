@@ -157,7 +157,7 @@ def test_decoders_take_any_bytes(data: bytes) -> None:
     for decode in DECODERS:
         try:
             decode(data)
-        except (Malformed, ClientRefusal):
+        except Malformed, ClientRefusal:
             pass
 
 
@@ -205,7 +205,7 @@ def test_huge_claims_use_no_memory() -> None:
                 for lead in range(0, 40, 4):
                     try:
                         decode(bytes(lead) + claim * 8)
-                    except (Malformed, ClientRefusal):
+                    except Malformed, ClientRefusal:
                         pass
         peak = tracemalloc.get_traced_memory()[1]
     finally:

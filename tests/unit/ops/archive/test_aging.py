@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -158,14 +155,3 @@ def test_a_backup_that_cannot_remove_files_stops_tracking_the_expired_ones(tmp_p
     assert len(list(machine.to.glob("*-tree-*"))) <= 21
     for version in (versions[1], versions[-1]):
         assert restored(machine.to, zxid=version.zxid) == version.names()
-
-
-def test_the_names_of_files_are_not_interned():
-    """Python 3.12 would never free them."""
-    program = """
-import pathlib, sys, zkd.cli
-zkd.cli.main(["--version"])
-name = pathlib.Path("/history/" + "segment" * 2).name
-sys.exit(sys.version_info < (3, 13) and name is sys.intern("".join(["segment"] * 2)))
-"""
-    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

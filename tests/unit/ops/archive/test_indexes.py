@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import random
 import shutil
+from compression import zstd
 from contextlib import closing
 from pathlib import Path
 
@@ -26,7 +27,7 @@ from zkd.ops.archive import excerpt, packed_tree, timeline
 from zkd.ops.archive.history import Moment, Point
 from zkd.ops.archive.names import SnapshotFile
 from zkd.ops.archive.omitted_files import copy_without_values
-from zkd.ops.archive.packing import packed, unpacked, zstd
+from zkd.ops.archive.packing import packed, unpacked
 from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline

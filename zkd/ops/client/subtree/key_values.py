@@ -71,7 +71,7 @@ def _is_leased(entry: dict[str, Any], where: str) -> bool:
     lease = entry.get("lease") or 0
     try:
         return int(lease) != 0
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         what = f"the lease {str(lease)[:_SHOWN]!r} is not a number"
         raise OperatorError(
             what, where, "write 0 for a key without a lease", code="invalid_value"
@@ -112,7 +112,7 @@ def _pair(entry: Any, form: str, where: str) -> tuple[str, bytes]:
         raise OperatorError(
             "the key is not valid UTF-8", where, "remove or rename it", code="wrong_encoding"
         ) from None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise OperatorError(
             "the key or the value is not valid base64", where, mend, code="wrong_encoding"
         ) from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.records import ACL, WORLD_ALL, Stat
@@ -14,7 +14,6 @@ from zkd.ops.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead, 
 from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode, joined
 from zkd.tree.paths import KEEPER
 
-Result = TypeVar("Result")
 Progress = Callable[[str, int, int], None]
 """Gets what is counted, the number done, and the total (0 if it is not known)."""
 LOST = (Err.CONNECTION_LOSS, Err.SESSION_EXPIRED)
@@ -92,7 +91,7 @@ def _asked(client: Client, paths: Sequence[str], acl: bool) -> list[Sent]:
     return [client.send(request) for request in (rq.multi_read(Op.GET_DATA, full), *acls)]
 
 
-def patient(client: Client, action: Callable[[], Result]) -> Result:
+def patient[Result](client: Client, action: Callable[[], Result]) -> Result:
     """Return the result of an action that only reads. A lost connection repeats the action."""
     for _ in range(TRIES - 1):
         try:

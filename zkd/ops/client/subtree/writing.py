@@ -18,7 +18,7 @@ from zkd.base.escape import printable
 from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import ACL, Id
 from zkd.ops.client import requests as rq
-from zkd.ops.client.session import Client, Item, ZkError
+from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import portable
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
 from zkd.ops.client.subtree.reading import LOST, TRIES, Found, read, subtree
@@ -294,7 +294,7 @@ def multis(
     return _groups(changes, lambda write: OPERATION_BYTES + len(write[1].record), room, most)
 
 
-def _groups(
+def _groups[Item](
     items: Iterable[Item], size_of: Callable[[Item], int], room: int, most: float = inf
 ) -> Iterator[list[Item]]:
     """Yield groups of at most `room` bytes and `most` items. A longer item is alone."""

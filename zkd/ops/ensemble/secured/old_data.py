@@ -85,7 +85,7 @@ def _is_unused(data_dir: Path, log_dir: Path) -> bool:
             return znodes <= fresh and all(
                 kind in (Op.CREATE_SESSION, Op.CLOSE_SESSION) for kind in kinds
             )
-    except (apsw.Error, OperatorError, OSError):
+    except apsw.Error, OperatorError, OSError:
         return False
     finally:
         for directory in (data_dir, log_dir):  # SQLite may have created files

@@ -174,7 +174,7 @@ def _setting_counters(call: Call, own: BatchWriter, counters: Sequence[bytes]) -
         with closing(rewriting.RestoreSession(call.console.site.runtime_dir())) as trusted:
             try:
                 yield
-            except (ApiError, Denied):
+            except ApiError, Denied:
                 with suppress(OperatorError):
                     write()
                 raise

@@ -6,9 +6,8 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Final, Generic, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 KEPT_S: Final = 10.0
 """The least time for which a result is kept."""
 PATIENCE_S: Final = 0.3
@@ -17,7 +16,7 @@ STALE_S: Final = 5.0
 """For how long an outdated result replaces a late renewal. That covers the interval of a page."""
 
 
-class Cached(Generic[T]):
+class Cached[T]:
     """The last result of a function. Threads that ask at the same time wait for one call. A
     result is dropped when it is too old for all who have asked, so that it holds no memory."""
 
@@ -56,7 +55,7 @@ class Cached(Generic[T]):
                 self._last = self._timer = None
 
 
-class Refreshed(Generic[T]):
+class Refreshed[T]:
     """The last result of a function that waits for other servers. A thread renews the result on
     request, so a server that does not answer delays only a caller that has no recent result."""
 

@@ -96,7 +96,7 @@ class Call:
         try:
             text = self.body["data"]
             return None if text is None else base64.b64decode(text, validate=True)
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise ApiError("bad_request", "`data` must be base64, or null.") from None
 
     # -- permissions ---------------------------------------------------------------------------

@@ -92,7 +92,7 @@ class FrontEnds:
             return set()
         try:
             rows = self.ask(asked, Znodes([ROOT, *paths[: LOOKUPS_MAX - 1]], 0))[0]
-        except (ApiError, TimeoutError):
+        except ApiError, TimeoutError:
             return set()
         entries = acls.parse(RawZnode(*rows[ROOT]).acl)
         is_open = any(scheme == "world" and perms & Perm.READ for perms, scheme, _ in entries)

@@ -116,5 +116,5 @@ def _disk_used_percent(config: Config) -> float | None:
     try:
         disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
         return round(max(100 - 100 * disk.free / disk.total for disk in disks), 2)
-    except (OSError, ZeroDivisionError):
+    except OSError, ZeroDivisionError:
         return None

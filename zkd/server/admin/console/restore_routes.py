@@ -77,7 +77,7 @@ def _undo(call: Call, wish: Wish, planned: PlannedUndo, shown: str) -> Json:
     session = _carry_out(call, wish, planned.plan, busy, planned.mark)
     try:
         lost = planned.overwritten(call, session)
-    except (ApiError, Denied):
+    except ApiError, Denied:
         return {"exact": False, "history_gap": "the writes during the undo could not be checked"}
     return {"overwritten": lost[:STEPS_MAX], "exact": False} if lost else {}
 

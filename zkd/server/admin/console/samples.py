@@ -120,7 +120,7 @@ class SampleStore:
         before, minute = self._peaks.newest(), sample.time_ms // MINUTE_MS
         if before and not sample.after_gap and before.time_ms // MINUTE_MS == minute:
             self._peaks.drop_newest()
-            highest = tuple(map(_higher, before.values, sample.values))
+            highest = tuple(map(_higher, before.values, sample.values, strict=False))
             sample = ChartSample(sample.time_ms, before.after_gap, highest)
         self._peaks.append(sample)
 
@@ -268,6 +268,6 @@ def _parse(line: bytes, width: int) -> ChartSample | None:
         if len(values) == width and all(abs(number) < VALUE_MAX for number in numbers):
             values += [None] * (len(FIELDS) - width)
             return ChartSample(int(time_ms), bool(after_gap), tuple(values))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         pass
     return None

@@ -8,7 +8,7 @@ import time
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkd.base import budget
 from zkd.base.jute.codec import long_at
@@ -81,10 +81,9 @@ class Console:
 
 
 KEPT_MAX: Final = 1000
-Place = TypeVar("Place")
 
 
-class Cursors(Generic[Place]):
+class Cursors[Place]:
     """The places of the last KEPT_MAX search cursors, for any thread. The caller gets only a random
     token, because a search may stop at a znode that the caller is not allowed to see."""
 

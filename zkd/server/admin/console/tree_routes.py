@@ -90,7 +90,7 @@ def children(call: Call) -> Json:
 
 def _candidates(
     call: Call, path: str, order: Order, total: int, limit: int
-) -> Generator[tuple[str, bytes, bytes | None], None, None]:
+) -> Generator[tuple[str, bytes, bytes | None]]:
     """The name, the raw stat and the ACL of children, which include the wanted page and the child
     after it. The front-ends list only by ascending name, so many children in another order are
     read from the tree file."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import base64
-import sys
 import zlib
 from bisect import bisect_left, bisect_right
+from compression import zstd
 from itertools import accumulate
 from typing import Any, Final
 
@@ -15,11 +15,6 @@ from zkd.base.units import hexadecimal
 from zkd.tree import ephemeral
 from zkd.tree import stat as stats
 from zkd.tree.settings import TreeSettings
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 Json = dict[str, Any]
 
@@ -123,7 +118,7 @@ def _unpacked(data: bytes, limit: int) -> tuple[str, bytes, bool] | None:
         return None
     try:
         content = decompressor.decompress(data, limit + 1)
-    except (zlib.error, zstd.ZstdError):
+    except zlib.error, zstd.ZstdError:
         return None
     if not decompressor.eof and len(content) <= limit:
         return None

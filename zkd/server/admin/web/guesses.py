@@ -7,13 +7,10 @@ import secrets
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from zkd.server.admin.gate import Denied
 from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 GUESSES_MAX: Final = 20
 GUESS_EVERY_S: Final = 3
@@ -82,7 +79,7 @@ class Guesses:
         return hmac.digest(self._key, repr((address, scheme, data)).encode(), "sha256")
 
 
-def remember(table: OrderedDict[K, V], key: K, value: V, most: int = KEPT_MAX) -> None:
+def remember[K, V](table: OrderedDict[K, V], key: K, value: V, most: int = KEPT_MAX) -> None:
     """Put an entry into a table as its newest, and drop the oldest beyond `most`."""
     table[key] = value
     table.move_to_end(key)

@@ -193,7 +193,7 @@ class Handler(RequestHandler):
         try:
             loop = asyncio.get_running_loop()
             caller, self.needs_scan = await loop.run_in_executor(site.gate_threads, decide)
-        except (ApiError, TimeoutError):
+        except ApiError, TimeoutError:
             raise Denied("unavailable", NOT_SERVING) from None
         if not self.defers_scan:
             await self.demand_tree(caller)
@@ -207,7 +207,7 @@ class Handler(RequestHandler):
             scan = partial(whole_tree.demand_tree, site.config, need, caller)
             try:
                 await asyncio.get_running_loop().run_in_executor(site.scan_thread, scan)
-            except (ApiError, TimeoutError):
+            except ApiError, TimeoutError:
                 raise Denied("unavailable", NOT_SERVING) from None
 
     async def admit_again(self) -> None:

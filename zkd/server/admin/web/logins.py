@@ -161,7 +161,7 @@ class AdminLogins:
             login.granted = await self._schemes.recheck(login.scheme, login.granted)
         except Unavailable:
             asked = time.monotonic()
-        except (AuthFailed, Disconnect):
+        except AuthFailed, Disconnect:
             login.granted = api.Login(())
         finally:
             login.checked, login.rechecking = asked, None

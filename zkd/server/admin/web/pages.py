@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError
@@ -21,8 +21,6 @@ from zkd.plugins.api import Page, PageAnswer, PageRequest
 from zkd.server.admin.gate import Denied, Need, Requester
 from zkd.server.admin.web.handlers import Handler, Route
 from zkd.tree.acl import NO_PATH
-
-T = TypeVar("T")
 
 PAGES_MAX: Final = 64
 """How many pages are answered at a time: each may block a thread."""
@@ -107,7 +105,7 @@ class PageHandler(Handler):
         self.log_denial("the login of this reader has ended or changed")
         return False
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
+    async def _in_thread[T](self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self.threads, call)
 
     async def _wait_for_room(self, size: int) -> None:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from zkd.base.sasl import digest
 from zkd.base.sasl.mechanism import SaslFailed
@@ -28,8 +28,6 @@ from zkd.server.admin.web.redirects import Begun
 from zkd.telemetry.audit.events import Described
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
-
-V = TypeVar("V")
 
 NAME_MAX: Final = 200
 BY_CONNECTION: Final = frozenset({"ip", "x509"})
@@ -167,7 +165,7 @@ class Schemes:
             return self._registry
         return await asyncio.to_thread(self.registry)
 
-    async def call(self, scheme: str, work: Callable[[], V]) -> V:
+    async def call[V](self, scheme: str, work: Callable[[], V]) -> V:
         """Run a blocking call of a provider in the threads of its scheme. Raises Unavailable after
         `auth.timeout`, and AuthFailed for an unknown scheme."""
         threads = (await self.loaded()).threads(scheme)
@@ -193,7 +191,7 @@ class Schemes:
                 refusal = expired
             except Unavailable as unavailable:
                 refusal = refusal if isinstance(refusal, Expired) else unavailable
-            except (AuthFailed, Disconnect, SaslFailed):
+            except AuthFailed, Disconnect, SaslFailed:
                 continue
         raise refusal
 
@@ -232,7 +230,7 @@ class Schemes:
             redirect: api.Redirect = getattr(loaded.item, method)(return_url, state)
             if not redirect.url.lower().startswith(("https://", "http://")):
                 raise ValueError("the URL of a Redirect must begin with https:// or http://")
-        except (AuthFailed, Disconnect):
+        except AuthFailed, Disconnect:
             raise
         except TimeoutError:
             raise Unavailable from None

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
-
-C = TypeVar("C", bound=Hashable)
+from typing import Final
 
 STALLED_S: Final = 2.0
 """The time without progress after which a connection loses room that others wait for."""
@@ -35,7 +33,7 @@ class StallClock:
             self.idle_s += tick_s
 
 
-class WaitingLine(Generic[C]):
+class WaitingLine[C: Hashable]:
     """The connections that wait for room.
 
     Every second turn goes to the connection that has waited longest, so that none starves. The

@@ -7,10 +7,11 @@ import contextlib
 import socket
 from collections.abc import Coroutine
 from functools import partial
+from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
-from zkd.base.bus.places import is_there, trusted_place
+from zkd.base.bus.places import trusted_place
 from zkd.config.derived import listen_backlog
 from zkd.server.child import Child
 from zkd.server.frontend.connections.client import Clients
@@ -109,7 +110,7 @@ class Listener:
     async def _listen_for_trusted(self) -> None:
         """Listen on the Unix socket for trusted clients, and re-create it whenever it vanishes."""
         place = trusted_place(self._child.runtime_dir, self._child.name)
-        if self._trusted is None or not is_there(place):
+        if self._trusted is None or not Path(place).exists():
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
                 before, self._trusted = self._trusted, None
                 if before is not None:

@@ -107,7 +107,7 @@ class ClientNames:
     def _ask(self, loop: asyncio.AbstractEventLoop, address: str) -> None:
         name = ""
         with suppress(OSError, UnicodeError):
-            name = socket.gethostbyaddr(address)[0]  # getnameinfo holds the GIL in Python 3.11.2
+            name = socket.gethostbyaddr(address)[0]
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(lambda: self._running.pop(address).set_result(name))
 

@@ -344,7 +344,7 @@ class Reads:
                         break
             elif op == Op.GET_DATA or op == Op.GET_ACL or op in LISTINGS:
                 size = self._result_bytes(op, _path(frame)[0], may_wait)
-        except (Malformed, UnicodeError, ClientRefusal):  # `run` will answer with the error
+        except Malformed, UnicodeError, ClientRefusal:  # `run` will answer with the error
             pass
         return size
 
@@ -368,7 +368,7 @@ class Reads:
             return op == Op.GET_ALL_CHILDREN_NUMBER
         try:
             node = self._replica.view.get(_path(frame)[0] or "/")
-        except (Malformed, ClientRefusal):  # `run` will answer with the error
+        except Malformed, ClientRefusal:  # `run` will answer with the error
             return False
         return node is not None and num_children(node.stat) > SLICE_NAMES
 

@@ -34,7 +34,7 @@ BODY_MAX: Final = (1 << 31) - 17
 
 Body = Callable[[FrozenTree, bool], Iterator[bytes]]
 """Yields a reply's body in pieces, which may be empty. The flag is set in the first pass."""
-Work = Generator[bool, None, None]
+Work = Generator[bool]
 """Yields after each small piece of work, with True if the stream has to wait."""
 
 

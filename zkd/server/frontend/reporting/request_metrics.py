@@ -265,7 +265,7 @@ class RequestMetrics:
             self._waited.add_batches(all_ms, times)
             self._behind.add_all(times)
             self._in_line.add_all([count + 1 for count in times])
-            count, total = sum(times), sum(map(mul, all_ms, times))
+            count, total = sum(times), sum(map(mul, all_ms, times, strict=False))
             self._seconds.of(NAMES[op]).add_some([ms / 1000 for ms in all_ms], count, total / 1000)
             fresh[op] = max(0, fresh.get(op, 0) - count)
 

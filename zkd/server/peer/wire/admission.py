@@ -122,5 +122,5 @@ def _is_for_servers(transport: Any) -> bool:
     try:
         der = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
         return is_for_servers(x509.load_der_x509_certificate(der))
-    except (AttributeError, ValueError):  # the connection is gone, or an extension is malformed
+    except AttributeError, ValueError:  # the connection is gone, or an extension is malformed
         return False

@@ -66,7 +66,7 @@ def is_purged(log_dir: Path, after: int) -> bool:
     try:
         with closing(LogReader(log_dir / LOG_NAME)) as log:
             return log.meta().purged_to > after
-    except (OSError, OperatorError, apsw.Error):
+    except OSError, OperatorError, apsw.Error:
         return False
 
 

@@ -37,7 +37,7 @@ def asks_for_pages(data: bytes | None) -> bool:
     """Return whether a LearnerInfo asks for pages of this server's storage format."""
     try:
         return bool(json.loads(LearnerInfo.read(data).identity).get(_KEY) == formats.TREE)
-    except (Malformed, ValueError, RecursionError):
+    except Malformed, ValueError, RecursionError:
         return False
 
 

@@ -234,7 +234,7 @@ class Control:
     def send(self, more: bytes = b"", **message: Any) -> None:
         try:
             self.sock.sendall(json.dumps(message).encode() + b"\n" + more)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             raise SupervisorGone from None
 
     def receive(self) -> tuple[dict[str, Any], int, bytes]:

@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 import uvloop
@@ -27,7 +27,6 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.settings import TreeSettings
 
-T = TypeVar("T")
 LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
     "asyncio": asyncio.new_event_loop,
     "uvloop": uvloop.new_event_loop,
@@ -43,7 +42,7 @@ REQUIRED = {"quorum.auth.learnerRequireSasl": "true", "quorum.auth.serverRequire
 MakeConfig = Callable[..., Config]
 
 
-def run(kind: str, work: Coroutine[Any, Any, T]) -> T:
+def run[T](kind: str, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on a loop of its own; errors that nobody awaited fail the test too."""
     failures: list[dict[str, Any]] = []
 

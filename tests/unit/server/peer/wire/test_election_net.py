@@ -215,7 +215,7 @@ def test_attempts_are_a_back_off_apart(on_loop: OnLoop, monkeypatch: pytest.Monk
             await until(asked_often)
             pauses = [later - sooner for sooner, later in pairwise(begun[:5])]
             least = [0.75 * back_off_s for back_off_s in (0.05, 0.1, 0.2, 0.2)]
-            assert all(map(operator.ge, pauses, least)), pauses
+            assert all(map(operator.ge, pauses, least, strict=False)), pauses
 
     on_loop(work())
 
