@@ -10,6 +10,7 @@ import sys
 import traceback
 from collections.abc import Mapping
 from functools import cache
+from multiprocessing import resource_tracker
 
 import setproctitle
 
@@ -63,6 +64,8 @@ def serve(
         sys.stdin = os.fdopen(0, closefd=False)
         # One of these descriptors would keep the template alive.
         os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+        # Otherwise each fork closes the tracker's number, which another file has by then.
+        resource_tracker._resource_tracker._fd = None
         sys.argv[1:] = [str(os.getppid()), folder, *arguments]
         status = child.main()
     except BaseException:  # noqa: BLE001  as the interpreter would report it
