@@ -66,7 +66,7 @@ help:  ## this list
 	    while read -r target text; do printf 'make %-9s %s\n' "$$target" "$$text"; done
 	@echo "ARGS='...' passes arguments to quick, test, test-rest, suite and bench."
 
-run: $(VENV)/.run $(VENV)/.headers  ## a standalone server on 127.0.0.1:2181, with data in ./zkd-data (ZKD_PORT, ZKD_DATA)
+run: $(VENV)/.run  ## a standalone server on 127.0.0.1:2181, with data in ./zkd-data (ZKD_PORT, ZKD_DATA)
 	@! $(UNCOMPILED) || { $(call compile,--no-wait); }
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
@@ -125,8 +125,8 @@ wheels: $(VENV)/.dist $(VENV)/.compiled  ## the sdists and wheels of zkd and of 
 	for plugin in plugins/zkd-auth-*; do $(BIN)/python -m build --quiet --outdir dist $$plugin || exit; done
 
 deb:  ## the Debian package, in dist/
-	@./.ci/system-packages build-essential debhelper libkrb5-dev python3-dev python3-venv
-	conf/debian/build dist
+	@./.ci/system-packages build-essential debhelper libkrb5-dev
+	PYTHON=$(PYTHON) conf/debian/build dist
 
 setup: $(VENV)/.ldap $(VENV)/.compiled downloads  ## installs, compiles and downloads all that `make test` and `make test-rest` need
 
@@ -167,22 +167,16 @@ site: $(VENV)/.docs
 	@cp build/docs/README.html build/docs/index.html
 	@echo "open build/docs/index.html in a browser"
 
-$(VENV)/.compiled: hatch_build.py $(COMPILED) | $(VENV)/.run $(VENV)/.headers
+$(VENV)/.compiled: hatch_build.py $(COMPILED) | $(VENV)/.run
 	@$(call compile)
 
 $(VENV)/bin/python:
-	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || ./.ci/system-packages python3-venv
 	$(PYTHON) -m venv $(VENV)
 
 # The first `make run` does not wait for the bytecode of modules that it never imports.
 $(VENV)/.run: pyproject.toml constraints.txt | $(VENV)/bin/python
 	@echo "installing what zkd needs into $(VENV): less than a minute"
 	$(PIP) --no-compile -e '.[compile]'
-	@touch $@
-
-$(VENV)/.headers: | $(VENV)/bin/python
-	@$(BIN)/python -c 'import os, sysconfig as s; os.stat(s.get_paths()["include"] + "/Python.h")' \
-	    2>/dev/null || ./.ci/system-packages python3-dev
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.run
@@ -211,7 +205,7 @@ $(BIOME): | $(VENV)/bin/python
 	@touch $@
 
 # Built for tests alone, so not for speed: that would take three times as long.
-$(VENV)/.kerberos: $(VENV)/.dev | $(VENV)/.headers
+$(VENV)/.kerberos: $(VENV)/.dev
 	@./.ci/system-packages $(KERBEROS_PACKAGES)
 	CFLAGS='-O0 -g0' $(PIP) $(KERBEROS) || echo "Kerberos cannot be built here: its tests are skipped"
 	@touch $@

@@ -244,9 +244,9 @@ def obstacle() -> str:
         return "only the ordinary CPython is compiled for"
     compiler = os.environ.get("CC") or (sysconfig.get_config_var("CC") or "cc").split()[0]
     if shutil.which(compiler.split()[0]) is None:
-        return f"there was no C compiler ({compiler}); on Debian: apt-get install gcc python3-dev"
+        return f"there was no C compiler ({compiler}); on Debian: apt-get install gcc"
     if not Path(sysconfig.get_paths()["include"], "Python.h").exists():
-        return "there was no Python.h; on Debian: apt-get install python3-dev"
+        return "there was no Python.h; install Python's headers"
     return ""
 
 

@@ -111,7 +111,7 @@ def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_pat
 def test_a_build_without_a_compiler_ends_with_plain_python(sources: Path) -> None:
     reason = reason_of_plain_wheel(sources, CC="no-such-compiler")
     assert "C compiler (no-such-compiler)" in reason
-    assert "apt-get install gcc python3-dev" in reason
+    assert "apt-get install gcc" in reason
 
 
 @pytest.mark.system
@@ -245,8 +245,7 @@ class Checkout:
         (root / "hatch_build.py").write_text(program.replace("if __name__ ==", FAKE_COMPILER))
         for name in ("Python.h", "pyproject.toml", "constraints.txt", "compiled"):
             (root / name).touch()
-        for name in (".venv/.run", ".venv/.headers"):
-            (root / name).touch()
+        (root / ".venv/.run").touch()
         for name, arguments in (("python", '"$@"'), ("zkd", f'-c "{SERVER}"')):
             (root / ".venv/bin" / name).write_text(f"#!/bin/sh\n{sys.executable} -S {arguments}")
             (root / ".venv/bin" / name).chmod(0o755)

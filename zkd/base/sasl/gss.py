@@ -49,7 +49,7 @@ def library() -> Any:
             f"Kerberos requires the Python package gssapi: {error}",
             "",
             f"{sys.executable} -m pip install gssapi (on Debian it needs gcc, libkrb5-dev and "
-            "python3-dev)",
+            "Python's headers)",
         ) from None
     return gssapi
 
