@@ -214,6 +214,7 @@ def test_semaphore_under_contention(connect: Connect, path: str) -> None:
     assert 1 <= most <= 2
 
 
+@pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow:DeprecationWarning:kazoo")
 def test_leases(connect: Connect, path: str) -> None:
     one, other = connect(), connect()
     hour = timedelta(hours=1)
