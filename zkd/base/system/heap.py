@@ -10,8 +10,9 @@ M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of mallopt(3)."""
 KEPT_BYTES = 16 << 20
 """How much freed memory a process keeps for what it needs next."""
-MAPPED_BYTES = 4 << 20
-"""The size above which a freed block is returned to the system at once."""
+MAPPED_BYTES = KEPT_BYTES // 2
+"""The size above which a freed block is returned to the system at once. A reply is copied once on
+its way to the socket, so two such blocks must fit into the memory that is kept."""
 UNKEPT_BYTES = 128 << 10
 """The same limit for a process that keeps nothing. It is the value with which glibc begins."""
 _LIBC = ctypes.CDLL(None)
