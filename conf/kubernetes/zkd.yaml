@@ -282,7 +282,7 @@ data:
         return EMPTY if vote.state == LOOKING else SILENT
 
 
-    def answers(file: Path) -> Generator[dict[int, str], None, None]:
+    def answers(file: Path) -> Generator[dict[int, str]]:
         """Yield every second, without an end, each other pod's answer on its present connection."""
         config = load(file)
         others = settings.election_addresses(config.servers)
