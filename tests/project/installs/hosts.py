@@ -14,6 +14,8 @@ import pytest
 
 from tests.project.systemd.machine import ROOT, Machine
 
+PYTHON = Path(sys.executable).resolve()
+"""The package's Python. The hosts have it, because their files are this machine's."""
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y -qq"
 LOGIN = {"PATH": "/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8", "COLUMNS": "160"}
 """The environment of root's shell."""
@@ -44,7 +46,8 @@ systemd-run -p Type=notify -u sshd-of-test -E LD_LIBRARY_PATH="$(echo /opt/sshd/
 
 def build(sources: Path, folder: Path, **environment: str) -> Path:
     command = [sources / "conf/debian/build", folder]
-    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | environment)
+    environment = {**os.environ, "PYTHON": str(PYTHON), **environment}
+    done = subprocess.run(command, capture_output=True, text=True, env=environment)
     assert done.returncode == 0, done.stderr[-5000:]
     return Path(done.stdout.strip())
 

@@ -11,14 +11,18 @@ import itertools
 import json
 import os
 import re
+import shutil
 import subprocess
+import sys
+import sysconfig
+import tempfile
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.project.installs.hosts import APT, as_installed, build, network, put, shell
+from tests.project.installs.hosts import APT, PYTHON, as_installed, build, network, put, shell
 from tests.project.systemd.machine import ROOT, Machine, machine
 from zkd import __version__
 
@@ -111,7 +115,9 @@ def test_the_package_has_kerberos(newer: Path, tmp_path: Path) -> None:
     )
     subprocess.run(["dpkg", "-x", newer, tmp_path], check=True)
     program = "from zkd.base.sasl.gss import library; print(library().Name('zk@EXAMPLE.COM'))"
-    (tmp_path / "usr/bin/python3").symlink_to("/usr/bin/python3")
+    inside = tmp_path / PYTHON.relative_to("/")  # links within /usr are relative
+    inside.parent.mkdir(parents=True, exist_ok=True)
+    inside.symlink_to(PYTHON)
     python = tmp_path / "usr/lib/zkd/bin/python"
     assert subprocess.check_output([python, "-Ic", program], text=True) == "zk@EXAMPLE.COM\n"
 
@@ -176,6 +182,58 @@ def test_the_package_is_installed_upgraded_removed_and_purged(
 
         sh(f"echo zkd zkd/purge_data boolean true | debconf-set-selections; {APT} purge zkd")
         assert sh(f"ls -d {left} 2>/dev/null || true") == ""
+
+
+def test_the_build_refuses_a_python_that_the_units_cannot_reach() -> None:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+        hidden = shutil.copy(PYTHON, folder)
+        home = {"PYTHONHOME": sys.base_prefix, "LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}
+        with pytest.raises(AssertionError, match=f"{hidden}, where .* cannot reach it"):
+            build(ROOT, Path(folder), PYTHON=hidden, ZKD_COMPILE="0", **home)
+
+
+def test_a_host_without_the_right_python_is_refused_and_stays_as_it_is(
+    older: Path, newer: Path, tmp_path: Path
+) -> None:
+    faults = {
+        "true": "does not exist",
+        f"printf '#!/bin/sh\\necho 3.9' > {PYTHON}; chmod 755 {PYTHON}": "is Python 3.9",
+        f"install -m 700 {PYTHON}.kept {PYTHON}": "cannot run",
+        f"cp {PYTHON}.kept /home/python; ln -s /home/python {PYTHON}": "cannot reach it",
+    }
+    needs = f"it needs Python {sysconfig.get_python_version()} at {PYTHON}, which"
+    (tmp_path / "root").mkdir()
+    with machine(tmp_path / "root") as booted:
+
+        def is_refused(package: str) -> None:
+            shell(booted, f"mv {PYTHON} {PYTHON}.kept")
+            for fault, reason in faults.items():
+                said = shell(booted, f"{fault}; ! {APT} install {package} 2>&1")
+                assert re.search(f"{re.escape(needs)} .*{reason}", said), said
+                shell(booted, f"rm -f {PYTHON}")
+            shell(booted, f"mv {PYTHON}.kept {PYTHON}")
+
+        is_refused(put(as_installed(booted), older))
+        assert shell(booted, "ls -d /usr/lib/zkd /etc/zkd 2>/dev/null || id zkd || true") == ""
+
+        shell(booted, f"{APT} install /tmp/{older.name}")
+        is_refused(put(booted, newer))
+        assert shell(booted, "dpkg-query -Wf '${Version} ${db:Status-Abbrev}' zkd").split() == [
+            f"{OLDER}-1",
+            "ii",
+        ]
+        assert (version(booted), len(starts(booted))) == (OLDER, 1)
+
+
+def test_an_upgrade_names_the_plugins_of_another_python(newer: Path, tmp_path: Path) -> None:
+    (tmp_path / "root").mkdir()
+    with machine(tmp_path / "root") as booted:
+        package, pip = put(as_installed(booted), newer), "/usr/lib/zkd/bin/pip"
+        assert "plugins" not in shell(booted, f"{APT} install {package} 2>&1")
+        old, wheel = "/usr/lib/zkd/lib/python3.11", put(booted, plugin_wheel(tmp_path))
+        shell(booted, f"{pip} install --no-index --no-deps --target {old}/site-packages {wheel}")
+        said = shell(booted, f"{APT} reinstall {package} 2>&1")
+        assert re.search(f"plugins and libraries: badge-1\\s+.*{pip}.*{old}", said), said
 
 
 @pytest.mark.parametrize(
