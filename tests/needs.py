@@ -54,7 +54,7 @@ NEEDS = {
     "rsyslog": Need(programs="rsyslogd"),
     "debhelper": Need(programs="dh lintian"),
     "ansible": Need(programs="ansible-playbook"),
-    "image": Need(programs="buildah debootstrap", is_root=True),
+    "image": Need(programs="buildah debootstrap micromamba", is_root=True),
     "helm": Need(programs="helm"),
     "kubernetes": Need(programs="etcd kube-apiserver kube-controller-manager kubectl"),
 }

@@ -45,10 +45,8 @@ PARTS = {
     "operation": ["integration.alerts.run"],
     "packages": [
         "project.installs.run --debian bookworm",
-        "project.installs.pythons --debian trixie",
-        "project.installs.pythons .venv/conda-3.12/bin/python",
-        "project.installs.pythons .venv/conda-3.14/bin/python",
+        "project.installs.pythons .venv/conda-3.15/bin/python",
     ],
     "mutations": [f"mutations {area} --jobs {CORES}" for area in AREAS],
-    "soak": ["faults.soak --python .venv/soak-3.12/bin/python"],
+    "soak": ["faults.soak"],
 }

@@ -7,7 +7,6 @@ report.
 from __future__ import annotations
 
 import shutil
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,12 +22,12 @@ PENDING_MINUTES = 25
 """Longer than any alert stays pending. A shorter run waits only for its own duration."""
 
 
-def run(out: Path, minutes: float, sessions: float, settings: Sequence[str], python: Path) -> None:
+def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> None:
     """Put an ensemble under load, then maintain it, and append its figures to the CSV file."""
     with (
         (out / SAMPLES).open("w") as file,
         (out / "failures.log").open("w") as failures,
-        members.running(out, settings, python) as servers,
+        members.running(out, settings) as servers,
     ):
         ensemble = servers.ensemble
         file.write(report.HEADER)
@@ -66,8 +65,6 @@ def judge_run(out: Path) -> bool:
 def main(command: CommandLine) -> bool:
     command.option("--minutes", 120, "the duration", type=positive)
     command.option("--sessions", 10, "new sessions a second", type=positive)
-    text = "another Python with zkd installed, for the first member and its backup"
-    command.option("--python", Path(sys.executable), text, type=Path)
     command.settings()
     command.out(time.strftime("soak/%Y%m%d-%H%M%S"))
     command.option("--report", None, "only report on this run", type=Path, metavar="DIRECTORY")
@@ -82,7 +79,7 @@ def main(command: CommandLine) -> bool:
         print(f"For a report meanwhile: python -m tests.faults.soak --report {out}", flush=True)
         try:
             settings = list(map("=".join, options.set))
-            run(out, options.minutes, options.sessions, settings, options.python.absolute())
+            run(out, options.minutes, options.sessions, settings)
         except KeyboardInterrupt:
             print("The run was ended early.")
     return judge_run(options.report or options.out)

@@ -43,7 +43,7 @@ PAST_WRITES = 24
 
 
 @contextmanager
-def running(out: Path, settings: Sequence[str], python: Path) -> Iterator[Members]:
+def running(out: Path, settings: Sequence[str]) -> Iterator[Members]:
     """An ensemble of `zkd ensemble create` on small machines, which is a week old. The members end
     with this process. Their logs stay in `out`; their data are removed."""
     ensemble = Secured(out / "ensemble")
@@ -53,7 +53,7 @@ def running(out: Path, settings: Sequence[str], python: Path) -> Iterator[Member
         settings = (*SETTINGS, f"backup.to={backups}", *settings)
         ensemble.create("--user", "app", *(f"--set={one}" for one in settings))
         backups.mkdir()
-        members = Members(ensemble, out, stack, python)
+        members = Members(ensemble, out, stack)
         for member in MEMBERS:
             ensemble.install(member, "--start", "no")
             stack.enter_context(Disk(ensemble.data(member), SMALL_VOLUME_MIB, allocated=True))
@@ -63,10 +63,9 @@ def running(out: Path, settings: Sequence[str], python: Path) -> Iterator[Member
 
 
 class Members:
-    """The servers of an ensemble. `stack` stops them. `python` runs member 1 and its backup."""
+    """The servers of an ensemble. `stack` stops them."""
 
-    def __init__(self, ensemble: Secured, out: Path, stack: ExitStack, python: Path) -> None:
-        self._python = python
+    def __init__(self, ensemble: Secured, out: Path, stack: ExitStack) -> None:
         self.ensemble = ensemble
         self._out = out
         self._stack = stack
@@ -84,8 +83,7 @@ class Members:
         """Start this checkout, or the sources of a `release`, which get a log of their own."""
         path = self._out / "release.log" if release else log_of(self._out, member)
         sources = {"PYTHONPATH": f"{release}:{release}/plugins"} if release else {}
-        python = self._python if member == 1 and not release else sys.executable
-        serve = python, "-P", "-m", "zkd", "serve", str(self.ensemble.config(member))
+        serve = sys.executable, "-P", "-m", "zkd", "serve", str(self.ensemble.config(member))
         with path.open("ab") as log:
             self._servers[member] = subprocess.Popen(
                 [*self._groups[member].prefix(), *serve],
@@ -108,7 +106,7 @@ class Members:
         for member in MEMBERS:
             self.start(member)
         self.leader()
-        follow = self._python, "-P", "-m", "zkd", "backup", "--follow", self.ensemble.config(1)
+        follow = sys.executable, "-P", "-m", "zkd", "backup", "--follow", self.ensemble.config(1)
         with (self._out / "backup.log").open("ab") as log:
             self.backup = subprocess.Popen(
                 follow, stdout=log, stderr=log, start_new_session=True, preexec_fn=die_with_parent

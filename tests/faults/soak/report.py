@@ -103,7 +103,7 @@ SLOW_STORES = {
     ("backup", "pss_mb"): 3 * (SEGMENT_BYTES >> 20),
     # After equal tasks, the arenas of 1 MiB that Python keeps differ by two.
     ("admin", "anonymous_mb"): 3,
-    # From Python 3.12 on, a pool slowly starts all its threads. The load uses two login schemes.
+    # A pool slowly starts all its threads. The load uses two login schemes.
     ("frontend", "threads"): 2 * LOGINS_MAX,
 }
 """The bounds of stores that no key makes small, by process and figure. They replace the noise."""

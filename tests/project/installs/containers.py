@@ -1,8 +1,9 @@
 """The image of conf/container, built by buildah, and containers of it without an engine.
 
-The base is a Debian from debootstrap, so no registry is needed; ZKD_DEBIAN names a folder that
-keeps it for the next time. A container is the image's files, read-only, in namespaces of its own,
-as the image's user and without capabilities. It has no control group and no seccomp filter.
+The base has the Debian release and the Python version that the Containerfile names, from
+debootstrap and conda-forge, so no registry is needed; ZKD_DEBIAN names a folder that keeps it for
+the next time. A container is the image's files, read-only, in namespaces of its own, as the image's
+user and without capabilities. It has no control group and no seccomp filter.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,7 +22,7 @@ from typing import Any
 from tests.harness.network import Namespace
 from tests.harness.process_tree import die_with_parent, freeze_tree, signal_all
 from tests.harness.waiting import until
-from tests.project.installs.run import ROOT, network
+from tests.project.installs.run import ROOT, bootstrap, network
 
 WITHIN_S = 120.0
 _START = r"""
@@ -56,9 +58,9 @@ def build(folder: Path) -> Image:
         return done.stdout.strip()
 
     debian = Path(os.environ.get("ZKD_DEBIAN") or folder / "debian")
-    if not (debian / "usr/bin/apt-get").exists():
-        command = ["debootstrap", "--variant=minbase", "bookworm", str(debian)]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    recipe = ROOT / "conf/container/Containerfile"
+    ((python, release),) = re.findall(r"BASE=python:(.+)-slim-(\w+)", recipe.read_text())
+    bootstrap(debian, release, python)
     base = buildah("from", "scratch")
     buildah("add", base, debian, "/")
     reach = network()
@@ -71,7 +73,7 @@ def build(folder: Path) -> Image:
         *("build", "--isolation=chroot", "--format=docker", "--pull-never", "--tag=zkd"),
         *("--build-arg=BASE=base", f"--build-arg=ZKD_COMPILE={os.environ.get('ZKD_COMPILE', 1)}"),
         f"--output=type=local,dest={folder / 'root'}",
-        *("-f", ROOT / "conf/container/Containerfile", ROOT),
+        *("-f", recipe, ROOT),
     )
     (folder / "root").chmod(0o755)
     (folder / "root/etc/hosts").touch()

@@ -1,29 +1,27 @@
 """Installs zkd with pip into other Pythons, and uses it there.
 
 Each Python gets a new environment with the committed sources, and runs serving.py and commands.py.
-ZKD_COMPILE=0 in the environment installs plain Python. --debian needs root and debootstrap.
+ZKD_COMPILE=0 in the environment installs plain Python.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 
-from tests.project.installs.run import DEBIANS, OTLP, ROOT, Debian, Failed, network
+from tests.project.installs.run import OTLP, ROOT, Failed
 from tests.runner import CommandLine, run_program
 
 PROGRAMS = ("commands.py", "serving.py")
 """The last one prints what `zkd version --json` says."""
 
 
-def here(command: str) -> str:
+def run(command: str) -> str:
     """Run a line of bash on this machine; its standard output. Raises Failed."""
     done = subprocess.run(["bash", "-ec", command], capture_output=True, text=True, check=False)
     if done.returncode:
@@ -40,41 +38,31 @@ def sources(directory: Path) -> None:
         shutil.copy(Path(__file__).with_name(program), directory)
 
 
-def attempt(name: str, run: Callable[[str], str], python: str, directory: Path) -> bool:
+def attempt(python: Path, directory: Path) -> bool:
     """Install and use zkd in the directory of `sources`, and print a line; whether all is well."""
     began = time.monotonic()
     enter = f"cd {shlex.quote(str(directory))}"
     try:
-        run(f"{enter}; {shlex.quote(python)} -m venv venv")
+        run(f"{enter}; {shlex.quote(str(python.absolute()))} -m venv venv")
         version = run(f"{enter}; venv/bin/python --version").strip()
         run(f"{enter}; venv/bin/pip install ./checkout {OTLP} pytest")
         printed = [run(f"{enter}; venv/bin/python {program}") for program in PROGRAMS]
     except Failed as failed:
-        print(f"{name}: FAILED\n{failed}", flush=True)
+        print(f"{python}: FAILED\n{failed}", flush=True)
         return False
     kind = "compiled" if json.loads(printed[-1].splitlines()[-1])["compiled"] else "plain"
-    print(f"{name}: {version}, {kind}, ok after {time.monotonic() - began:.0f} s", flush=True)
+    print(f"{python}: {version}, {kind}, ok after {time.monotonic() - began:.0f} s", flush=True)
     return True
 
 
 def main(command: CommandLine) -> bool:
-    command.add_argument("pythons", nargs="*", type=Path, metavar="PYTHON")
-    command.option("--debian", [], "also this release's Python", choices=DEBIANS)
-    command.option("--keep", None, "leave the Debians there", type=Path, metavar="DIRECTORY")
+    command.add_argument("pythons", nargs="+", type=Path, metavar="PYTHON")
     chosen = command.parse_args()
-    if not chosen.pythons and not chosen.debian:
-        command.error("name a Python or a Debian")
     done = []
     with tempfile.TemporaryDirectory(prefix="zkd-pythons-") as scratch:
         for python in chosen.pythons:
             sources(directory := Path(scratch, "zkd"))
-            done.append(attempt(str(python), here, str(python.absolute()), directory))
-        for name in chosen.debian:
-            environment = network() | {"ZKD_COMPILE": os.environ.get("ZKD_COMPILE", "")}
-            debian = Debian((chosen.keep or Path(scratch)) / name, environment)
-            debian.fetch()
-            sources(debian.folder / "opt" / "zkd")
-            done.append(attempt(name, debian.run, "python3", Path("/opt/zkd")))
+            done.append(attempt(python, directory))
     return all(done)
 
 

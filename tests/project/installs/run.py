@@ -1,13 +1,15 @@
 """Installs zkd as users do, on fresh Debians, and serves.
 
-On each Debian first without a C compiler, then with one; from the sdist, from a git URL and from a
-wheel, each into a new environment, with the newest versions of all that zkd needs. What was
-installed without a compiler is compiled by the command that `zkd version` shows. In a fresh clone
-`make run` must answer within a minute, and be compiled later. The wheel of `make wheels` must
-install within 30 seconds after the compiler is gone.
+Each Debian gets conda-forge's build of the Python version that runs this program. On each,
+first without a C compiler, then with one; from the sdist, from a git URL and from a wheel, each
+into a new environment, with the newest versions of all that zkd needs. What was installed without
+a compiler is compiled by the command that `zkd version` shows. In a fresh clone `make run` must
+answer within a minute, and be compiled later. The wheel of `make wheels` must install within 30
+seconds after the compiler is gone.
 
-Needs root, debootstrap and git, 2 GB below TMPDIR, and half an hour. The Debians are removed at the
-end; --keep FOLDER leaves them for the next time. Committed sources are installed, not others.
+Needs root, debootstrap, micromamba and git, 2 GB below TMPDIR, and half an hour. The Debians are
+removed at the end; --keep FOLDER leaves them for the next time. Committed sources are installed,
+not others.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import time
 from collections.abc import Iterator
@@ -27,11 +30,8 @@ from pathlib import Path
 from tests.runner import CommandLine, run_program
 
 ROOT = Path(__file__).resolve().parents[3]
-DEBIANS = {"bookworm": "3.11", "trixie": "3.13"}
-"""Debian's release, and its Python."""
-PACKAGES = "python3-venv,ca-certificates,git"
-GCC = "gcc make"
-COMPILER = f"{GCC} python3-dev"
+DEBIANS = ("bookworm", "trixie")
+COMPILER = "gcc libc6-dev make"
 OTLP = "opentelemetry-exporter-otlp-proto-http"
 """What the plugin metrics.otlp needs besides zkd."""
 SDIST = "/srv/zkd_server-*.tar.gz"
@@ -84,6 +84,21 @@ def network() -> dict[str, str]:
     return found
 
 
+def bootstrap(folder: Path, release: str, python: str, *packages: str) -> None:
+    """Make a Debian with this version of Python as /usr/local/bin/python3, unless it is there."""
+    link, prefix = folder / "usr/local/bin/python3", "/usr/local/python"
+    if link.is_symlink():
+        return
+    include = "--include=" + ",".join(("ca-certificates", *packages))
+    create = ["micromamba", "create", "-qy", "-c", "conda-forge", "--relocate-prefix", prefix]
+    for command in (
+        ["debootstrap", "--variant=minbase", include, release, folder],
+        [*create, "-p", f"{folder.absolute()}{prefix}", f"python={python}"],
+    ):
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    link.symlink_to(f"{prefix}/bin/python3")
+
+
 class Failed(Exception):
     """A command in a Debian failed; its output."""
 
@@ -94,7 +109,7 @@ class Debian:
     def __init__(self, folder: Path, environment: dict[str, str]) -> None:
         self.folder = folder
         self._environment = {
-            "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+            "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "HOME": "/root",
             "LANG": "C.UTF-8",
             "DEBIAN_FRONTEND": "noninteractive",
@@ -103,10 +118,7 @@ class Debian:
 
     def fetch(self) -> None:
         """Fetch it, unless it is there, and let it reach this machine's package index."""
-        if not (self.folder / "usr" / "bin" / "python3").exists():
-            include = f"--include={PACKAGES}"
-            command = ["debootstrap", "--variant=minbase", include, self.folder.name, self.folder]
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        bootstrap(self.folder, self.folder.name, sysconfig.get_python_version(), "git")
         certificates = self._environment.get("PIP_CERT") or self._environment.get("SSL_CERT_FILE")
         for file in filter(None, ("/etc/resolv.conf", "/etc/hosts", certificates)):
             shutil.copy(file, self.folder / file.lstrip("/"))
@@ -147,8 +159,8 @@ class Debian:
         self.run(f"/opt/{source}/bin/pip install {SOURCES[source]} {OTLP}")
 
     def make_run_and_dist(self) -> None:
-        """In a fresh clone, with gcc but without Python's headers."""
-        self.run(f"apt-get update -qq; apt-get install -qq --no-install-recommends {GCC}")
+        """In a fresh clone, with the compiler."""
+        self.run(f"apt-get update -qq; apt-get install -qq --no-install-recommends {COMPILER}")
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
         seconds = int(self.run(f"export ZKD_PORT={port}\n{_MAKE}"))

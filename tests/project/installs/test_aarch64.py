@@ -32,13 +32,13 @@ VALUE_BYTES = PAGE_BYTES // 2 + 50
 def cross_compile(sources: Path) -> None:
     """Compile for aarch64 with this machine's mypyc, which takes the emulated Python's settings."""
     root, python = PYTHON.parents[1] / "root", f"python{sysconfig.get_python_version()}"
-    settings = "_sysconfigdata__aarch64-linux-gnu"
-    shutil.copy(root / "usr" / "lib" / python / f"{settings}.py", sources.parent)
+    settings = "_sysconfigdata__linux_aarch64-linux-gnu"
+    shutil.copy(root / "lib" / python / f"{settings}.py", sources.parent)
     environment = os.environ | {
         "_PYTHON_SYSCONFIGDATA_NAME": settings,
         "PYTHONPATH": str(sources.parent),
         "CC": "aarch64-linux-gnu-gcc",
-        "CPPFLAGS": f"-I{root}/usr/include/{python} -idirafter {root}/usr/include",
+        "CPPFLAGS": f"-I{root}/include/{python}",
     }
     command = [sys.executable, ROOT / "hatch_build.py", "--in-this-folder"]
     subprocess.run(command, cwd=sources, env=environment, check=True)
