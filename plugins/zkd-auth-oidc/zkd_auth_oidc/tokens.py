@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeGuard
 
@@ -45,7 +46,8 @@ class Key:
     id: str
     algorithms: tuple[str, ...]
     numbers: tuple[object, ...] = field(repr=False)
-    public: Any = field(repr=False, compare=False)
+    bound: tuple[jwt.Key, ...] = field(repr=False, compare=False)
+    """The key for each of `algorithms`: PyJWT binds a key to one algorithm."""
     is_weak: bool
 
 
@@ -64,10 +66,11 @@ def read_key(jwk: object) -> Key | None:
         return None
     try:
         public = jwt.PyJWK(jwk, algorithms[0]).key
+        bound = tuple(jwt.Key.load(public, name) for name in algorithms)
     except jwt.PyJWTError, ValueError, TypeError:
         return None
     is_weak = jwk["kty"] == "RSA" and public.key_size < RSA_BITS_MIN
-    return Key(key_id, algorithms, tuple(str(jwk.get(name)) for name in "nexy"), public, is_weak)
+    return Key(key_id, algorithms, tuple(str(jwk.get(name)) for name in "nexy"), bound, is_weak)
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,11 +117,11 @@ class Token:
             )
 
     def _is_signed_by(self, key: Key) -> bool:
-        try:
-            jwt.PyJWS().decode(self.data, key.public, list(key.algorithms))
-        except jwt.PyJWTError:
-            return False
-        return True
+        for algorithm, bound in zip(key.algorithms, key.bound, strict=True):
+            with suppress(jwt.PyJWTError):
+                jwt.PyJWS().decode(self.data, bound, [algorithm])
+                return True
+        return False
 
 
 def read_token(

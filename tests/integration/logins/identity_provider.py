@@ -117,7 +117,7 @@ class IdentityProvider:
         key, algorithm = self._private[self.key_id]
         header = {"kid": self.key_id} | self.header
         given = {name: value for name, value in header.items() if value is not None}
-        return jwt.PyJWS().encode(payload.encode(), key, algorithm, given)
+        return jwt.PyJWS().encode(payload.encode(), jwt.Key.load(key, algorithm), algorithm, given)
 
     def authorize(self, url: str) -> dict[str, str]:
         """Return the query with which a browser comes back from the sign-in page at `url`."""

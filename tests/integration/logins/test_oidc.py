@@ -115,7 +115,7 @@ def test_only_the_signature_of_a_strong_public_key_counts(idp, load):
     assert [key.id for key in provider._issuer.published.keys if not key.is_weak] == [idp.key_id]
     changed = f"{idp.token('root').rpartition('.')[0]}.{idp.token().rpartition('.')[2]}"
     unsigned = jwt.encode(claims, None, "none", {"kid": idp.key_id})
-    symmetric = jwt.encode(claims, "x" * 33, "HS256", {"kid": "shared"})
+    symmetric = jwt.encode(claims, jwt.Key.load("x" * 33, "HS256"), "HS256", {"kid": "shared"})
     for token in (changed, unsigned, symmetric):
         assert outcome(log_in, provider, token) is AuthFailed
 
