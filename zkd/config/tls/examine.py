@@ -130,6 +130,11 @@ def examine(store_set: Set, now: datetime.datetime) -> list[TlsFinding]:
             )
         ]
     found = [*dates(chain, own.path, now), *_own(chain[0], own, store_set)]
+    # Recent releases of OpenSSL load such a chain. No signature of a root is verified.
+    signed = [one for one in chain if one.issuer != one.subject]
+    if old := [one for one in signed if one.signature_algorithm_oid in WEAK_SIGNATURES]:
+        what = f"a certificate in it is signed with SHA-1 or MD5: {subjects(old)}"
+        found.append(TlsFinding(True, what, str(own.path), REISSUE, code="weak_signature"))
     if open_to_others(own.path):
         what = "any user on this machine can read the key"
         found.append(

@@ -23,7 +23,6 @@ from tests.harness.certificates import (
     root,
     settings,
 )
-from tests.harness.errors import raises
 from zkd import config
 from zkd.config.tls import issuers
 from zkd.config.tls.authority import now
@@ -190,8 +189,24 @@ def test_a_weak_certificate_is_explained(
 ) -> None:
     ca = by_openssl(tmp_path / "ca.pem", "-newkey", "rsa:2048")
     weak = by_openssl(tmp_path / "weak.pem", "-CA", str(ca), "-newkey", *options)
-    with raises(code, weak, "SHA-256", "2048"):
-        serving(weak)
+    found = examine(Set("ssl.", settings(weak, None, client_auth="none")), now())
+    (finding,) = [one for one in found if one.code == code]
+    assert (finding.wrong, finding.where) == (True, str(weak))
+    assert "SHA-256" in finding.mend
+    assert "2048" in finding.mend
+
+
+@pytest.mark.system
+def test_a_client_that_is_signed_with_sha_1_is_refused(tmp_path: Path) -> None:
+    ca = by_openssl(tmp_path / "ca.pem", "-newkey", "rsa:2048")
+    own = by_openssl(tmp_path / "own.pem", "-CA", str(ca), "-newkey", "rsa:2048")
+    weak = by_openssl(tmp_path / "weak.pem", "-CA", str(ca), "-newkey", "rsa:2048", "-sha1")
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    client.set_ciphers("DEFAULT:@SECLEVEL=0")
+    client.load_cert_chain(weak)
+    with pytest.raises(ssl.SSLError, match="too weak"):
+        handshake(server_context(settings(own, ca), "ssl."), client)
 
 
 @pytest.mark.system
