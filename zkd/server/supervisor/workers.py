@@ -178,9 +178,15 @@ def main_of(kind: str) -> Callable[[Child], None]:
 def preload() -> None:
     """Import the children's common modules before the fork. They must start no thread on import."""
     import asyncio
+    import email.parser  # reads the plugins' metadata
 
+    import zkd.base.bus.bus
+    import zkd.base.bus.queries
     import zkd.base.bus.sockets
     import zkd.plugins.auth
+    import zkd.plugins.support
+    import zkd.storage.repair.recovery
+    import zkd.storage.treefile.reader
     import zkd.storage.treefile.writer
     import zkd.storage.txnlog.log
     import zkd.telemetry.metrics.loop_stalls
@@ -190,7 +196,7 @@ def preload() -> None:
     import zkd.tree.watches
     import zkd.zab.sessions.tracker
 
-    del asyncio, zkd
+    del asyncio, email, zkd
 
 
 def title(process: str, name: str, suffix: str = "") -> None:
