@@ -15,6 +15,7 @@ from functools import cache
 from pathlib import Path
 
 from zkd import COMPILED, __version__
+from zkd.base import on_disk
 
 DISTRIBUTION = "zkd-server"
 """The name of zkd for pip. Another project has the name `zkd` on PyPI."""
@@ -25,7 +26,7 @@ PACKAGE = Path(__file__).parents[1]
 def shipped(name: str) -> Path:
     """Return a directory that comes with zkd: in the installed package, or in the checkout."""
     inside = PACKAGE / name
-    return inside if inside.is_dir() else PACKAGE.parent / name
+    return inside if on_disk.is_dir(inside) else PACKAGE.parent / name
 
 
 def manual() -> Path:
@@ -47,7 +48,7 @@ def plain() -> Plain | None:
     if COMPILED:
         return None
     checkout = PACKAGE.parent
-    if (checkout / "hatch_build.py").exists():
+    if on_disk.exists(checkout / "hatch_build.py"):
         reason = _reason(checkout / ".venv" / "compile")
         mend = f"make -C {shlex.quote(str(checkout))} compile"
         return Plain(reason or "the modules of this checkout are not compiled", mend)

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import click
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.system import rights
@@ -53,7 +54,7 @@ def with_job(command: options.Command, *, reads: bool = False) -> options.Comman
         commands = {f"backup.{key}": rest.pop(key) for key in _COMMANDS}
         if to is not None and any(commands.values()):
             raise click.UsageError("specify either --to or shell commands, not both")
-        if (stored := target.stored) is not None and stored.is_dir():
+        if (stored := target.stored) is not None and on_disk.is_dir(stored):
             if not reads or to is not None or any(commands.values()):
                 raise click.UsageError(
                     "SERVER is not a data directory; specify the backup with --to"

@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.cli import options
 from zkd.cli.terminal import say, tell
@@ -268,7 +269,7 @@ def _file_and_server(paths: Sequence[Path]) -> tuple[Path | None, Path | None]:
         files, servers = servers[:1], servers[1:]
     if len(files) > 1 or len(servers) > 1:
         raise click.UsageError("specify at most one FILE (NAME.tar.gz) and one SERVER")
-    if servers and not servers[0].exists() and ":" not in str(servers[0]):
+    if servers and not on_disk.exists(servers[0]) and ":" not in str(servers[0]):
         mend = "specify the server's CONFIG, its dataDir or HOST:PORT; FILE must end in .tar.gz"
         raise OperatorError(
             "there is no such configuration file", str(servers[0]), mend, code="not_found"

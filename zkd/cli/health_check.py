@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 
+from zkd.base import on_disk
 from zkd.base.escape import printable
 from zkd.config import running
 from zkd.ops.container import files
@@ -14,7 +15,7 @@ from zkd.ops.container.health import fault
 def check(*, live: bool, as_json: bool = False) -> int:
     """Print the health of this container's server, and return the exit status."""
     source = files.source_of(os.environ)
-    if source.file.exists():
+    if on_disk.exists(source.file):
         reason = fault(running.load(source.file, source.overrides), live=live)
     else:
         reason = f"the server has not started: {source.file} does not exist"

@@ -19,6 +19,7 @@ from typing import Any
 
 import click
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -254,7 +255,7 @@ def _restore_source(args: RestoreArguments) -> None:
     """Find the source and the server, and restore the server or print the plan."""
     given, is_archive = args.given, bool(args.moment or args.from_backup)
     if given is not None and not (args.target.given or args.target.data):
-        is_address = is_archive and ":" in str(given) and not given.exists()
+        is_address = is_archive and ":" in str(given) and not on_disk.exists(given)
         if is_address or is_configuration(given):
             args = args.without_source()
     source = RestoreSource(args.given, args.from_backup, args.moment, args.timeline)
@@ -290,7 +291,7 @@ def _restore_running(args: RestoreArguments, server: Config, source: RestoreSour
 
 def _server_of_undo(args: RestoreArguments) -> RestoreArguments:
     """Take a single argument of --undo as SERVER, unless it can be a replaced-* directory."""
-    if args.given is None or args.given.is_dir():
+    if args.given is None or on_disk.is_dir(args.given):
         return args
     if args.target.given is not None:
         return args
@@ -328,7 +329,7 @@ def _restore_stopped(args: RestoreArguments, server: Config, source: RestoreSour
         _print_files(server, done)
         if expire:
             click.echo(EFFECTS["sessions_expire"])
-        if any(find_log(folder).exists() for folder in done.moved):
+        if any(on_disk.exists(find_log(folder)) for folder in done.moved):
             way_back = shlex.join(["zkd", "restore", "--undo", *arguments_for(server)])
             click.echo(f"to undo: {way_back}")
         if other_ensemble:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd.base import installation
+from zkd.base import installation, on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import rights
 from zkd.cli import explain
@@ -36,7 +36,7 @@ def main(arguments: Sequence[str]) -> int:
     action, name = [*arguments, "", ""][:2]
     name = name or os.environ.get("ZOOCFG") or "zoo.cfg"
     file = Path(name) if "/" in name else Path(os.environ.get("ZOOCFGDIR", ""), name)
-    if action == "status" and name == "zoo.cfg" and not file.exists():
+    if action == "status" and name == "zoo.cfg" and not on_disk.exists(file):
         file = _file_of_container() or file
     print(f"Using config: {file}", file=sys.stderr)
     if action not in _ACTIONS:
@@ -51,7 +51,7 @@ def _file_of_container() -> Path | None:
     from zkd.ops.container.files import source_of
 
     with suppress(OperatorError, OSError):
-        if (file := source_of(os.environ).file).exists():
+        if on_disk.exists(file := source_of(os.environ).file):
             return file
     return None
 

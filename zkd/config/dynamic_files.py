@@ -14,6 +14,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.system.files import replacing
 from zkd.config import properties
 from zkd.config.reader import is_dynamic
@@ -86,7 +87,7 @@ def write(
     text = static_text(properties.decode(data), dynamic, membership.servers.get(my_id), before)
     replace_file(dynamic, dynamic_text(membership).encode(), source)
     backup = source.with_name(f"{source.name}.bak")
-    if not backup.exists():
+    if not on_disk.exists(backup):
         replace_file(backup, data, source)
     mark = codecs.BOM_UTF8 if data.startswith(codecs.BOM_UTF8) else b""
     replace_file(source, mark + text.encode(), source)

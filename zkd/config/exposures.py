@@ -17,6 +17,7 @@ from functools import cache
 from operator import attrgetter
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.config.model import Config
@@ -76,7 +77,7 @@ def closable(config: Config) -> list[Path]:
 
 def _can_close(path: Path) -> bool:
     try:
-        is_ours = not path.is_symlink() and os.geteuid() in (0, path.stat().st_uid)
+        is_ours = not on_disk.is_symlink(path) and os.geteuid() in (0, path.stat().st_uid)
         return is_ours and rights.open_to_others(path) and not rights.is_read_only(path)
     except OSError:  # a running server has removed the file
         return False
@@ -114,7 +115,9 @@ def readable(config: Config) -> Iterator[Exposure]:
     closed_at_start = cache(lambda: set(closable(config)))
 
     def will_close(path: Path) -> bool:
-        return not path.is_symlink() and not closed_at_start().isdisjoint((path, path.parent))
+        return not on_disk.is_symlink(path) and not closed_at_start().isdisjoint(
+            (path, path.parent)
+        )
 
     for secret in open_secrets(key_files(config)):
         if not (config.datadir_public and any(map(secret.path.is_relative_to, folders))):

@@ -17,6 +17,7 @@ import struct
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkd.base import on_disk
 from zkd.base.bus.places import SOCKETS_NAME, is_answered, reach
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replace_bytes
@@ -98,7 +99,7 @@ def is_in_use(sockets: Path) -> bool:
 def holds(sockets: Path, data_dir: Path) -> bool:
     """Whether the server that listens there has `data_dir`. Raises PermissionError."""
     try:
-        if (sockets / STATEMENT).exists():
+        if on_disk.exists(sockets / STATEMENT):
             return (sockets / STATEMENT).read_bytes() == _inode_of(data_dir)
         if sockets.name == SOCKETS_NAME and sockets.resolve().parent.samefile(data_dir):
             return True

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 
+from zkd.base import on_disk
 from zkd.base.system import rights
 from zkd.config import exposures
 from zkd.config.derived import authenticates_members
@@ -276,7 +277,7 @@ def _files(config: Config) -> Iterator[Risk]:
             what = "any user on this machine can read this key"
             yield Risk("D", str(path), what, f"chmod o= {path}")
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
-        if folder.is_dir() and folder.stat().st_mode & stat.S_IWOTH:
+        if on_disk.is_dir(folder) and folder.stat().st_mode & stat.S_IWOTH:
             what = "any user on this machine can replace the data"
             yield Risk("D", str(folder), what, f"chmod o-w {folder}")
 

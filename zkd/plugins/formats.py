@@ -11,6 +11,7 @@ from typing import Any, BinaryIO, Final, cast
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.plugins.api import (
@@ -63,7 +64,7 @@ class ZkdFormat(SnapshotFormat):
         self._settings = tree_settings(config or {})
 
     def write(self, source: SnapshotSource, path: Path) -> None:
-        if path.exists():
+        if on_disk.exists(path):
             raise FileExistsError(f"{path} exists")
         part = path.with_name(path.name + ".part")
         part.unlink(missing_ok=True)

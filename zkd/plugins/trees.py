@@ -17,6 +17,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.plugins.api import SnapshotNode, SnapshotSource, flag
@@ -252,10 +253,10 @@ def _intact_upto(log: LogReader, after: int, upto: int) -> int:
 
 def require_data(server: Config) -> None:
     """Raises OperatorError if no server has ever written to these directories."""
-    if find_log(server.data_log_dir).exists():
+    if on_disk.exists(find_log(server.data_log_dir)):
         return
     mend = "specify the server's configuration file or its dataDir"
-    if (server.data_dir / "version-2").is_dir():
+    if on_disk.is_dir(server.data_dir / "version-2"):
         mend = "this is the dataDir of an Apache ZooKeeper server: its data is in version-2"
     raise OperatorError("no zkd server data found", str(server.data_log_dir), mend, code="no_data")
 

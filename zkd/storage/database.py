@@ -20,6 +20,7 @@ from struct import Struct
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import system_code
 from zkd.base.system.files import open_descriptor
 from zkd.storage.files import database_files
@@ -199,7 +200,7 @@ def _at_rest(path: Path) -> bool:
     if os.access(path.parent, os.W_OK):
         return False
     main, *beside = database_files(path)
-    return main.exists() and not any(file.exists() for file in beside)
+    return on_disk.exists(main) and not any(on_disk.exists(file) for file in beside)
 
 
 def wal_path(path: Path) -> Path:
@@ -391,7 +392,7 @@ def revalidate_wal(path: Path) -> None:
     (`walIndexReadHdr` in wal.c), so this function invalidates the header. The new index ends at the
     last frame with a valid checksum, and the next checkpoint copies the whole WAL again.
     """
-    if not has_connections(path) or not wal_path(path).exists():
+    if not has_connections(path) or not on_disk.exists(wal_path(path)):
         return
     with open_descriptor(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC) as index:
         page_bytes, frames = _INDEX_FRAMES.unpack(

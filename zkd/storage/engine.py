@@ -21,7 +21,7 @@ from typing import Any
 
 import apsw
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import ZXID, rows_of
 from zkd.base.errors import OperatorError
@@ -100,7 +100,7 @@ class Engine:
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
-        if settings.must_exist and not log_path.exists():
+        if settings.must_exist and not on_disk.exists(log_path):
             raise OperatorError(
                 "the data of this server was removed while it was running",
                 str(log_path),
@@ -145,7 +145,7 @@ class Engine:
         return locks
 
     def _require_folder(self, folder: Path) -> None:
-        if folder.is_dir():
+        if on_disk.is_dir(folder):
             return
         if not self.settings.create_folders:
             raise OperatorError(
@@ -162,7 +162,7 @@ class Engine:
             self._open(progress)
         except (DiskFull, apsw.Error, OSError) as e:
             is_full = isinstance(e, DiskFull) or database.is_full(e)
-            if not is_full or not self.reserve.path.exists():
+            if not is_full or not on_disk.exists(self.reserve.path):
                 raise
             self.reserve.release()
             self.space.is_refused = True

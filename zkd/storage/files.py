@@ -14,6 +14,7 @@ import time
 import weakref
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system.file_systems import NOT_SUPPORTED, Feature, unsuitable
@@ -94,7 +95,7 @@ def database_files(path: Path) -> list[Path]:
 def find_log(folder: Path) -> Path:
     """Return the log's path in dataLogDir: log.db, its former name, if only that file exists."""
     path, old = folder / LOG_NAME, folder / OLD_LOG_NAME
-    return old if not path.exists() and old.exists() else path
+    return old if not on_disk.exists(path) and on_disk.exists(old) else path
 
 
 def find_mark(folder: Path) -> Path:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.session_key import SECRET_BYTES, SessionKey, is_secret
 from zkd.base.system.files import replacing, sync_folder
@@ -29,7 +30,7 @@ def read(data_dir: Path) -> SessionKey:
         raise OperatorError(what, str(path), mend, code=system_code(error)) from error
     if not is_secret(secret):
         return SessionKey()
-    return SessionKey(secret, in_use=not (data_dir / KEY_UNUSED_NAME).exists())
+    return SessionKey(secret, in_use=not on_disk.exists(data_dir / KEY_UNUSED_NAME))
 
 
 def write(data_dir: Path, key: SessionKey) -> None:
@@ -41,7 +42,7 @@ def write(data_dir: Path, key: SessionKey) -> None:
             _replace(marker, "")
         if key.secret != read(data_dir).secret:
             _replace(path, f"{key.secret}\n")
-        if key.in_use and marker.exists():
+        if key.in_use and on_disk.exists(marker):
             marker.unlink()
             sync_folder(data_dir)
     except OSError as error:

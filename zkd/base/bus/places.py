@@ -8,7 +8,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from zkd.base import syscalls
+from zkd.base import on_disk, syscalls
 
 UNIX: Final = "unix"
 ZEROMQ: Final = "zeromq"
@@ -71,7 +71,7 @@ def trusted_place(runtime_dir: Path, name: str) -> str:
 
 def trusted_places(runtime_dir: Path) -> list[Path]:
     """Return the paths of all sockets for trusted clients, including those of ended front-ends."""
-    return sorted(Path(reach(runtime_dir)).glob("*.trusted")) if runtime_dir.is_dir() else []
+    return sorted(Path(reach(runtime_dir)).glob("*.trusted")) if on_disk.is_dir(runtime_dir) else []
 
 
 def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
@@ -106,5 +106,5 @@ def is_answered(path: Path) -> bool:
 def remove_dead(runtime_dir: Path) -> None:
     """Remove the sockets on which no process listens any more. Raises OSError."""
     for path in Path(reach(runtime_dir)).iterdir():
-        if path.is_socket() and not is_answered(path):
+        if on_disk.is_socket(path) and not is_answered(path):
             path.unlink(missing_ok=True)

@@ -34,6 +34,7 @@ from typing import Any, Final
 import zmq
 from librt.strings import BytesWriter, read_i32_le, write_i32_le
 
+from zkd.base import on_disk
 from zkd.base.budget import NOTICES
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, listen, place
@@ -147,11 +148,11 @@ class Inbox:
         """Recreate the inbox's socket files in this directory if they are missing. Existing
         connections stay. Raises OSError or ZMQError."""
         path = place(runtime_dir, self._name, self._launch)
-        if not Path(path).exists():
+        if not on_disk.exists(Path(path)):
             self.socket.bind("ipc://" + path)
             self._receive()  # binding may have used up the signal that something has come
         before = self._listener
-        if before is not None and not Path(path + "d").exists():
+        if before is not None and not on_disk.exists(Path(path + "d")):
             self._listener = listen(runtime_dir, self._name, self._launch)
             self._epoll.register(self._listener.fileno(), select.EPOLLIN)
             while self._accept(before):

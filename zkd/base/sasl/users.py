@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import yaml
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl import digest
 from zkd.base.sasl.digest import Keys
@@ -115,7 +116,7 @@ def set_password(path: Path, group: str, name: str, ask: Callable[[], str]) -> b
     OperatorError."""
     if not name.isprintable() or not name:
         raise OperatorError("a user name must consist of printable characters", repr(name))
-    data = document(path) if path.exists() else {}
+    data = document(path) if on_disk.exists(path) else {}
     members = data[group] = data.get(group) or {}
     existed = members.pop(name, None) is not None
     members[name] = hashed(name, group, ask())
@@ -141,7 +142,7 @@ def write(path: Path, data: Mapping[str, Any]) -> None:
     """
     text = yaml.safe_dump(dict(data), allow_unicode=True, sort_keys=False)
     with os_errors_as("cannot be written", path):
-        before = path.stat() if path.exists() else None
+        before = path.stat() if on_disk.exists(path) else None
         with replacing(path, sync="content and name", mode=0o600, adopted=before is None) as file:
             if before is not None:
                 if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.system import rights
 
@@ -27,7 +28,7 @@ def give_to_owner(folder: Path) -> None:
     Does nothing for another user than root, and in a directory of root's. Links are not followed,
     and files with several names are left alone: one of them may lie elsewhere.
     """
-    if os.geteuid() != ROOT or not folder.is_dir():
+    if os.geteuid() != ROOT or not on_disk.is_dir(folder):
         return
     owner = folder.stat()
     if owner.st_uid == ROOT:
@@ -56,18 +57,18 @@ def adopt(path: Path) -> None:
     os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
     if owner.st_uid == ROOT != owner.st_gid:
         mode = stat.S_IMODE(path.stat().st_mode)
-        path.chmod(mode | (stat.S_IRGRP | stat.S_IXGRP if path.is_dir() else stat.S_IRGRP))
+        path.chmod(mode | (stat.S_IRGRP | stat.S_IXGRP if on_disk.is_dir(path) else stat.S_IRGRP))
 
 
 def make_folder(folder: Path) -> bool:
     """Create a directory and its parents, each for the owner of its parent. Return whether the
     directory was missing. Raises OSError."""
-    missing = [one for one in (folder, *folder.parents) if not one.exists()]
+    missing = [one for one in (folder, *folder.parents) if not on_disk.exists(one)]
     for one in reversed(missing):
         one.mkdir(exist_ok=True)
         adopt(one)
         _sync_name(one)
-    if not folder.is_dir():
+    if not on_disk.is_dir(folder):
         raise NotADirectoryError(20, os.strerror(20), str(folder))
     return bool(missing)
 
@@ -86,7 +87,7 @@ def _sync_name(path: Path) -> None:
 def mend(path: Path) -> str:
     """Return the command with which root gives a directory to this process's user, if another user
     owns something in it; otherwise "". `path` is the directory, or a file in it."""
-    folder = next((one for one in (path, *path.parents) if one.is_dir()), path)
+    folder = next((one for one in (path, *path.parents) if on_disk.is_dir(one)), path)
     user = os.geteuid()
     if user == ROOT:
         return ""

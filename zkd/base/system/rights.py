@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from zkd.base import on_disk
+
 PRIVATE = 0o077
 """The umask under which files are 0600 and directories 0700."""
 
@@ -121,7 +123,7 @@ def how_to_open(path: Path, whole: Path | None = None) -> str:
     owner, me = user_name(found.stat().st_uid), user_name(os.geteuid())
     given = found if whole is None else whole
     if owner == me:
-        every = "-R " if given.is_dir() else ""
+        every = "-R " if on_disk.is_dir(given) else ""
         return f"chmod {every}u+rwX {shlex.quote(str(given))}"
     other = "" if owner == "root" else f"start the server as {owner}, or "
     return f"it belongs to {owner}; {other}run as root: {how_to_own(given)}"
@@ -148,7 +150,7 @@ def how_to_give(path: Path, user: int, group: int) -> str:
     `1234:`, a number without a group.
     """
     name = user_name(user)
-    every = "-R " if path.is_dir() else ""
+    every = "-R " if on_disk.is_dir(path) else ""
     return f"chown {every}{name}:{group if name.isdecimal() else ''} {shlex.quote(str(path))}"
 
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.system import rights
 
 SERVICE_NAME: Final = "zkd"
@@ -63,7 +64,7 @@ class ServiceUser:
     def denial(self, path: Path, *, write: bool = False) -> Denial | None:
         """Why this user cannot read an existing path, or with `write` also change it; None if the
         user can. Only root may call this."""
-        tests = "r" + "w" * write + "x" * path.is_dir()
+        tests = "r" + "w" * write + "x" * on_disk.is_dir(path)
         if self._passes(tests, path):
             return None
         for directory in (path.absolute().parent, path.resolve().parent):
@@ -115,7 +116,9 @@ def user_of(data_dir: Path, configuration: Path | None) -> ServiceUser | None:
     """
     if os.geteuid() != 0:
         return None
-    owner = next(one for one in (data_dir, *data_dir.absolute().parents) if one.exists()).stat()
+    owner = next(
+        one for one in (data_dir, *data_dir.absolute().parents) if on_disk.exists(one)
+    ).stat()
     of_service = configuration is not None and configuration.absolute().parent == SERVICE_CONFIGS
     if owner.st_uid == 0 and not of_service:
         return None

@@ -14,6 +14,7 @@ from typing import Final
 
 from cryptography import x509
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights, textfiles
 from zkd.base.system.files import make_durable, replacing
@@ -41,7 +42,7 @@ def create_ca(directory: Path) -> bool:
     is kept elsewhere is a CA too, and stays."""
     certificate, key = directory / CA_CERTIFICATE, directory / CA_KEY
     make_folder(directory)
-    if key.exists() or certificate.exists():
+    if on_disk.exists(key) or on_disk.exists(certificate):
         return False
     ca = authority.new_authority(authority.subject("zkd CA"), authority.now(), authority.CA_DAYS)
     key.write_bytes(ca.key_pem())
@@ -56,7 +57,7 @@ def read_ca(directory: Path) -> Identity:
     """Return the directory's CA: its key, and the certificate of that key. During a rotation,
     ca.pem has other CAs too. Raises OperatorError."""
     key_file, trust_file = directory / CA_KEY, directory / CA_CERTIFICATE
-    if not key_file.exists():
+    if not on_disk.exists(key_file):
         mend = (
             "restore it while you run this command, or specify a directory written by `zkd tls "
             "init` or `zkd ensemble create`"
@@ -95,7 +96,7 @@ def issue(directory: Path, wanted: Sequence[tuple[str, Sequence[str]]], days: in
         path = directory / f"{name}.pem"
         if path in made:
             raise OperatorError("this name is given twice", name, "give it once", code="usage")
-        if path.exists():
+        if on_disk.exists(path):
             mend = "`zkd tls renew` replaces it"
             raise OperatorError("the file already exists", str(path), mend, code="file_exists")
         subject = authority.subject(name)
@@ -137,7 +138,7 @@ def _reissued(ca: Identity, old: Identity, path: Path, days: int) -> Identity:
     hosts, serves = [name for _, name in names_of(present)], authority.is_for_servers(present)
     now, trust_file = authority.now(), path.with_name(CA_CERTIFICATE)
     new = authority.issue(ca, present.subject, hosts, now, days, key=old.key, serves=serves)
-    trusted = _trusted(trust_file) if trust_file.exists() else [ca.certificate]
+    trusted = _trusted(trust_file) if on_disk.exists(trust_file) else [ca.certificate]
     return verify(new, trusted, str(trust_file))
 
 
@@ -165,7 +166,7 @@ def _write(path: Path, identity: Identity) -> None:
     """Replace a file in one step, because a running server may read it. If root writes it, the
     server's user can read a server's file; a client's file stays root's."""
     with replacing(path, sync="content and name") as file:
-        if path.exists():
+        if on_disk.exists(path):
             rights.keep_access(file.fileno(), path.stat())
         elif names_of(identity.certificate):
             adopt(Path(file.name))

@@ -20,7 +20,7 @@ from itertools import chain, takewhile
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER
@@ -126,14 +126,14 @@ def export_folders(
 
 
 def _require_unused(folder: Path) -> None:
-    if folder.exists() and not folder.is_dir():
+    if on_disk.exists(folder) and not on_disk.is_dir(folder):
         raise OperatorError(
             "this is not a directory",
             str(folder),
             "specify a new or empty directory",
             code="not_a_directory",
         )
-    if find_log(folder).exists() or any(folder.glob(TREES)):
+    if on_disk.exists(find_log(folder)) or any(folder.glob(TREES)):
         raise OperatorError(
             "this directory contains zkd data",
             str(folder),
@@ -307,8 +307,8 @@ def _not_a_folder(what: str, target: Path) -> OperatorError:
 def require_directories(target: Path, target_log: Path | None) -> None:
     """Raise OperatorError if the arguments look like those of `zkd subtree export`, and not like
     data directories."""
-    if target_log is not None and not target_log.is_dir():
-        if target_log.is_file() or target_log.suffix in (".json", ".jsonl"):
+    if target_log is not None and not on_disk.is_dir(target_log):
+        if on_disk.is_file(target_log) or target_log.suffix in (".json", ".jsonl"):
             mend = (
                 f"specify a configuration with --server; for a subtree: {_subtree_command(target)}"
             )
@@ -321,14 +321,14 @@ def require_directories(target: Path, target_log: Path | None) -> None:
                 "this is an address, not a dataLogDir", str(target_log), mend, code="usage"
             )
     parent = target.parent
-    new = target.name != FOLDER and not target.exists()
-    if new and (parent == Path("/") or not parent.is_dir()):
+    new = target.name != FOLDER and not on_disk.exists(target)
+    if new and (parent == Path("/") or not on_disk.is_dir(parent)):
         raise _not_a_folder("no such directory", target)
 
 
 def _require_no_znode(target: Path, source: ExportSource) -> None:
     """Raise OperatorError if `target` is also the path of a znode and is not already a dataDir."""
-    if not target.is_absolute() or target.name == FOLDER or (target / MYID).exists():
+    if not target.is_absolute() or target.name == FOLDER or on_disk.exists(target / MYID):
         return
     key = split(str(target))
     before = takewhile(lambda node: split(node[0]) <= key, source.nodes())

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import textfiles
 from zkd.storage.apache.log_file import FOLDER, log_files
@@ -55,7 +56,7 @@ class ApacheFolders:
             )
         if not folders.logs():
             mend = f"specify the dataDir from its zoo.cfg, which contains the directory {FOLDER}"
-            if find_log(data_dir).exists():
+            if on_disk.exists(find_log(data_dir)):
                 mend = "this is zkd data: copy it with `zkd snapshot` and `zkd restore`"
             what = "this directory contains no Apache ZooKeeper snapshot or transaction log"
             raise OperatorError(what, str(folders.snapshot_dir), mend, code="no_data")
@@ -132,14 +133,14 @@ def outer(folder: Path) -> Path:
 
 def _inner(folder: Path) -> Path:
     folder = Path(os.path.normpath(folder.absolute()))
-    if not folder.is_dir():
+    if not on_disk.is_dir(folder):
         raise OperatorError(
-            "this is not a directory" if folder.exists() else "no such directory",
+            "this is not a directory" if on_disk.exists(folder) else "no such directory",
             str(folder),
             "specify the dataDir and the dataLogDir from Apache ZooKeeper's zoo.cfg",
-            code="not_a_directory" if folder.exists() else "not_found",
+            code="not_a_directory" if on_disk.exists(folder) else "not_found",
         )
-    return folder / FOLDER if (folder / FOLDER).is_dir() else folder
+    return folder / FOLDER if on_disk.is_dir(folder / FOLDER) else folder
 
 
 def read_number(path: Path, highest: int) -> int | None:

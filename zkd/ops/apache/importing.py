@@ -14,6 +14,7 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.file_systems import require_features
 from zkd.base.system.files import replace_bytes
@@ -71,17 +72,17 @@ def source_folders(source: Path, source_log: Path | None) -> ApacheFolders:
     """Find the directories of Apache ZooKeeper. For a file, the OperatorError names the command
     that was probably meant."""
     name = shlex.quote(str(source))
-    if source.is_dir():
-        if source_log is not None and source_log.is_file():
+    if on_disk.is_dir(source):
+        if source_log is not None and on_disk.is_file(source_log):
             mend = f"specify zkd's configuration with an option: --server {source_log}"
             raise OperatorError(
                 "this is a file, not a dataLogDir", str(source_log), mend, code="usage"
             )
         return ApacheFolders.find(source, source_log)
     mend = f"specify its dataDir; for a file with a subtree: zkd subtree import {name}"
-    if source.is_file() and (source.name.startswith("snapshot.") or is_snapshot(source)):
+    if on_disk.is_file(source) and (source.name.startswith("snapshot.") or is_snapshot(source)):
         mend = f"specify its dataDir; for only this snapshot: zkd restore {name}"
-    what = "this is not a directory" if source.exists() else "no such directory"
+    what = "this is not a directory" if on_disk.exists(source) else "no such directory"
     raise OperatorError(
         f"{what}: `zkd import` reads Apache ZooKeeper's data", str(source), mend, code="usage"
     )
@@ -135,7 +136,7 @@ def import_folders(
         roll_back(Folders(data_dir, log_dir))
         rename_old_files(log_dir)
         there = restore.files_of(data_dir) + restore.files_of(log_dir)
-        killed = (log_dir / restore.NEW_LOG).exists() and not find_log(log_dir).exists()
+        killed = on_disk.exists(log_dir / restore.NEW_LOG) and not on_disk.exists(find_log(log_dir))
         if there and not (options.replace or killed):  # a killed import leaves a tree without a log
             mend = "--replace replaces it (the old data is moved aside)"
             raise OperatorError(

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.omitted import placeholder
 from zkd.base.system.files import replace_bytes
@@ -46,7 +47,7 @@ def store_paths(data_dir: Path, paths: tuple[str, ...]) -> None:
 
 def has_omitted(data_dir: Path) -> bool:
     """Return whether a server has ever had the setting, so that its history may lack values."""
-    return (data_dir / SETTING_NAME).exists()
+    return on_disk.exists(data_dir / SETTING_NAME)
 
 
 def copy_without_values(source: apsw.Connection, copy: Path, omission: Omission) -> None:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.ops.archive.changes import SubtreeSelector, needs_whole_tree
@@ -83,7 +84,7 @@ def trees_at(
         early.parent.mkdir()
         stop = (earlier.zxid, early) if earlier.timeline is later.timeline else None
         late = write(later.timeline, later.zxid, Path(scratch), partial=True, stop=stop)
-        if not early.exists():
+        if not on_disk.exists(early):
             write(earlier.timeline, earlier.zxid, early.parent, partial=True)
         paths = (early, late) if earlier is points[0] else (late, early)
         with closing(TreeReader(paths[0])) as first, closing(TreeReader(paths[1])) as second:

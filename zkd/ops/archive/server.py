@@ -17,6 +17,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute import txn
@@ -75,7 +76,7 @@ class ServerTimeline(Timeline):
         below the paths with which the server was started last. Raises OperatorError."""
         self.data_dir, self.log_dir = data_dir, log_dir
         path = find_log(log_dir)
-        if not path.exists():
+        if not on_disk.exists(path):
             mend = "specify the server's configuration file or its dataDir"
             raise OperatorError("no zkd server data found", str(log_dir), mend, code="no_data")
         self.omission = Omission([*omit, *stored_paths(data_dir)])
@@ -282,7 +283,7 @@ class ServerTimeline(Timeline):
         if any(snapshot.zxid == zxid for snapshot in self.snapshots):
             with super().open_snapshot(zxid) as db:
                 yield db
-        elif self.uses_snapshots and path.exists():
+        elif self.uses_snapshots and on_disk.exists(path):
             body = self.transaction(zxid)
             digest = txn.decode(body).digest if body else None
             with closing(TreeReader(path, cache_bytes=CACHE_BYTES)) as tree:
@@ -297,7 +298,7 @@ class ServerTimeline(Timeline):
         if any(snapshot.zxid == zxid for snapshot in self.snapshots):
             return super().unpack_snapshot(zxid, path)
         snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
-        if self.uses_snapshots and snapshot.exists():
+        if self.uses_snapshots and on_disk.exists(snapshot):
             if not self._has_reached(zxid):
                 what = f"this snapshot ends with 0x{zxid:x}, which the ensemble has not committed"
                 raise Damaged(what, str(snapshot))
@@ -356,7 +357,7 @@ class ServerTimeline(Timeline):
         except TreeDamaged as error:
             raise TreeDamaged(error.what, str(source), error.mend, code=error.code) from error
         except (apsw.Error, OSError) as error:
-            if not source.exists():
+            if not on_disk.exists(source):
                 raise SnapshotUnavailable("the server's tree was replaced", str(source)) from error
             mend = (
                 "this requires as much free space there as the tree"

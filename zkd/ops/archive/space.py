@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.config import Config
 from zkd.ops.archive.names import SegmentFile, parse
 from zkd.ops.archive.retention import HistoryLimits, superfluous
@@ -152,7 +153,7 @@ class _Snapshots(_Folder):
                 formats[match[2]].append((int(match[1], 16), name))
         count = self._config.autopurge_snap_retain_count
         old = sorted(file for own in formats.values() for file in sorted(own)[:-count])
-        return [name for _, name in old if not by_hand_mark(self._path / name).exists()], []
+        return [name for _, name in old if not on_disk.exists(by_hand_mark(self._path / name))], []
 
 
 def archives_of(config: Config, report: Report | None = None) -> dict[str, Archive]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.ops.archive.names import SnapshotFile, parse
@@ -45,7 +46,7 @@ class Destination:
 
     def names(self) -> list[str]:
         """The names of its files. Raises OperatorError, also if its directory is missing."""
-        if isinstance(self.store, FolderStore) and not self.store.path.is_dir():
+        if isinstance(self.store, FolderStore) and not on_disk.is_dir(self.store.path):
             raise OperatorError(
                 "the backup directory does not exist",
                 self.store.where,

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership
 from zkd.base.system.files import make_durable
@@ -54,7 +55,7 @@ class BackupJob:
         store, data_dir = self.destination.store, self.config.data_dir
         if isinstance(store, CommandStore):
             store.require_put()
-        elif create and not self.destination.state.timelines() and data_dir.is_dir():
+        elif create and not self.destination.state.timelines() and on_disk.is_dir(data_dir):
             # The round reports a parent that is missing or is no directory.
             with suppress(FileExistsError, FileNotFoundError, NotADirectoryError):
                 store.path.mkdir()

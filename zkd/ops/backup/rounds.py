@@ -13,6 +13,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, Reason
 from zkd.config import Config
 from zkd.config.kinds import MINUTE
@@ -169,7 +170,7 @@ class Follower:
         """Repeat rounds while holding the lock. Return True after the last round, and False if the
         lock's file has been removed with the dataDir."""
         warned, snapshot_error = 0, None
-        while self._rounds.job.destination.state.scratch.is_dir():
+        while on_disk.is_dir(self._rounds.job.destination.state.scratch):
             last = self._stopping
             try:
                 with self._rounds.recording_errors():
@@ -260,7 +261,11 @@ class EditedCommands:
         """Give a named destination the files that its command has sent without the name."""
         state = self.destination.state
         unnamed = BackupState(self.config.data_dir, name_for(self.config.backup_put))
-        if self.config.backup_name and unnamed.name != state.name and unnamed.folder.is_dir():
+        if (
+            self.config.backup_name
+            and unnamed.name != state.name
+            and on_disk.is_dir(unnamed.folder)
+        ):
             with unnamed.locked(self.destination.store.where):
                 state.absorb(unnamed)
 

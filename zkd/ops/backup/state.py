@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import ownership
 from zkd.base.system.files import open_descriptor, replacing, sync_folder
@@ -57,7 +58,7 @@ class BackupState:
     @contextlib.contextmanager
     def locked(self, where: str) -> Iterator[None]:
         """Hold the lock. Raises Locked, which names the destination `where`, and OSError."""
-        if not (data_dir := self.folder.parents[1]).is_dir():
+        if not on_disk.is_dir(data_dir := self.folder.parents[1]):
             mend = "specify the server's CONFIG, or its dataDir with --data"
             raise OperatorError("no such directory", str(data_dir), mend, code="directory_missing")
         ownership.make_folder(self._outbox)
@@ -100,7 +101,7 @@ class BackupState:
 
     def others(self) -> list[BackupState]:
         """The states of the server's other destinations."""
-        folders = (path for path in self.folder.parent.iterdir() if path.is_dir())
+        folders = (path for path in self.folder.parent.iterdir() if on_disk.is_dir(path))
         names = sorted({path.name for path in folders} - {self.name})
         return [BackupState(self.folder.parents[1], name) for name in names]
 
@@ -147,7 +148,7 @@ class BackupState:
 
     def compact(self) -> None:
         """Rewrite `sent` with one line for each file that still exists."""
-        if self._sent.exists():
+        if on_disk.exists(self._sent):
             self._write_sent(self.sent())
 
     def _write_sent(self, sizes: dict[str, int]) -> None:

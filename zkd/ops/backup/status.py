@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.attempts import Attempts
 from zkd.base.errors import BAD_JSON
 from zkd.base.system import ownership
@@ -131,7 +132,7 @@ def _write(path: Path, line: str) -> None:
     """Replace the file. If that fails the old status stays, and its age raises the alert."""
     fresh = path.with_name(f"{path.name}.{os.getpid()}")
     with contextlib.suppress(OSError):
-        if path.parent.parent.is_dir():
+        if on_disk.is_dir(path.parent.parent):
             ownership.make_folder(path.parent)
         with replacing(path, sync="nothing", adopted=True, draft=fresh) as file:
             file.write(f"{line}\n".encode())

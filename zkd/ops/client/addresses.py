@@ -10,6 +10,7 @@ import os
 import re
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
@@ -55,11 +56,11 @@ def config_in(server: str) -> Path | None:
     if names_no_file(server):
         return None
     path = Path(server)
-    if path.is_file():
+    if on_disk.is_file(path):
         return path
-    if (path.is_dir() and not is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
+    if (on_disk.is_dir(path) and not is_host(server)) or _LOOKS_LIKE_A_FILE.fullmatch(server):
         mend = "specify HOST:PORT, or the server's CONFIG or dataDir"
-        if path.is_dir():
+        if on_disk.is_dir(path):
             what = "this directory does not contain a server's data"
             raise OperatorError(what, server, mend, code="no_data")
         raise OperatorError("there is no such file", server, mend, code="not_found")

@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import textfiles
 from zkd.config import properties
@@ -122,7 +123,7 @@ def profile_beside(config: Path, ports: Collection[int], warn: Warn) -> Profile:
     that another user can write is not used: it could name any file of this user as a password.
     """
     path = config.with_name(FILE_NAME)
-    if not (os.access(path, os.R_OK) and path.is_file()) or path.stat().st_size > BYTES_MAX:
+    if not (os.access(path, os.R_OK) and on_disk.is_file(path)) or path.stat().st_size > BYTES_MAX:
         return Profile()
     entries, _ = properties.parse(_text(path))
     if not any(
@@ -204,7 +205,7 @@ class _Value:
         path = self.profile.parent / self.text
         if self.text.startswith("~/"):
             path = Path(self.text).expanduser()
-        if not path.exists() or path.is_dir():
+        if not on_disk.exists(path) or on_disk.is_dir(path):
             mend = "correct the path; a relative path is resolved against the profile's directory"
             if "\\" in _text(self.profile):
                 mend += "; separate directories with /, because \\ is an escape character"

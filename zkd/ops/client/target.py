@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config, holder, running
 from zkd.ops.client import addresses
@@ -73,7 +74,7 @@ class Target(Access):
         path = self.path if self.given is not None else None
         if path is None or not os.access(path, os.R_OK):
             return None
-        return path if (not has_tree(path) if path.is_dir() else is_binary(path)) else None
+        return path if (not has_tree(path) if on_disk.is_dir(path) else is_binary(path)) else None
 
     # -- the client port -----------------------------------------------------------------------
 
@@ -246,7 +247,7 @@ class Target(Access):
         """The CONFIG, for a command that needs more of it than the directories. It is not read."""
         is_address = self.path is None and ":" in (self.given or "")
         file = self.source[0] if self.given is None else Path(self.given)
-        if file is None or is_address or file.is_dir():
+        if file is None or is_address or on_disk.is_dir(file):
             what = "this command requires the server's configuration file"
             raise OperatorError(
                 what, self.given or "", "specify the server's CONFIG", code="config_required"
@@ -329,7 +330,7 @@ class Target(Access):
         from zkd.ops.backup.destination import configured_store
         from zkd.ops.local.histories import backup_history, server_history
 
-        if self.stored is not None and self.stored.is_dir():
+        if self.stored is not None and on_disk.is_dir(self.stored):
             yield backup_history(FolderStore(self.stored))
         elif from_backup:
             yield backup_history(configured_store(self.files))

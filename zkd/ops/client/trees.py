@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.ops.archive.history import Point
 from zkd.ops.archive.packing import Damaged
@@ -35,7 +36,7 @@ def opened_tree(target: Target, warn: Callable[[str], None]) -> Iterator[Snapsho
     given = target.path
     try:
         with leaving_no_trace():
-            if given is None or given.is_dir() or is_configuration(given):
+            if given is None or on_disk.is_dir(given) or is_configuration(given):
                 with closing(target.current_tree(warn)) as tree:
                     yield tree
             else:

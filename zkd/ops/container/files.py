@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl.java_properties import PROPERTY
 from zkd.base.system import rights
@@ -43,13 +44,13 @@ def source_of(environ: Mapping[str, str], warn: variables.Warn | None = None) ->
     """Return the configuration file that the variables select: a mounted file, or the path of a
     generated one. Nothing is written. Raises OperatorError."""
     file = Path(variables.value_of(environ, "ZOO_CONF_DIR") or "/conf") / NAME
-    if file.is_dir():
+    if on_disk.is_dir(file):
         mend = (
             "Docker mounts a new directory if the file does not exist on the host: check the host "
             "path"
         )
         raise OperatorError("this is a directory, not a file", str(file), mend, code="not_a_file")
-    if not (file.exists() or file.is_symlink()):
+    if not (on_disk.exists(file) or on_disk.is_symlink(file)):
         data_dir = variables.merged(variables.settings(environ))["dataDir"].text
         return ConfigFile(Path(data_dir).absolute() / NAME, False, {})
     # As in Apache ZooKeeper, a line of the file wins over a Java flag.
@@ -97,7 +98,7 @@ def refuse_other_data(source: ConfigFile) -> None:
     replaces."""
     for old in filter(_may_have_files, (folder / APACHE for folder in OTHER_DATA_DIRS)):
         config = configuration.load(source.file, source.overrides)
-        if not find_log(config.data_log_dir).exists():
+        if not on_disk.exists(find_log(config.data_log_dir)):
             raise OperatorError(
                 f"this volume contains Apache ZooKeeper data, and {config.data_dir} has no data",
                 str(old),
@@ -137,7 +138,7 @@ def _members_comment(settings: Sequence[GivenKey]) -> str:
 
 def _generated_before(file: Path) -> str:
     """The text of the last start, or empty. Raises OperatorError for a file of another origin."""
-    if not file.exists():
+    if not on_disk.exists(file):
         return ""
     text = file.read_text(errors="replace")
     if not text.startswith(HEADING):
@@ -165,7 +166,7 @@ def _check(
     the names that an error shows in place of `file:line`."""
     examined = configuration.examine(file, overrides)
     sid, path = int(my_id.text) if my_id else 1, Path(examined.raw.get("dataDir", "")) / "myid"
-    if "dataDir" in examined.raw and _needs_myid(examined, sid) and not path.exists():
+    if "dataDir" in examined.raw and _needs_myid(examined, sid) and not on_disk.exists(path):
         _make(path.parent)
         replace_bytes(path, f"{sid}\n".encode(), sync="content and name", adopted=True)
         with_myid = configuration.examine(file, overrides)

@@ -24,7 +24,7 @@ from typing import Any, BinaryIO, Final
 from zmq import ZMQError
 
 from zkd import config as configuration
-from zkd.base import installation
+from zkd.base import installation, on_disk
 from zkd.base.bus.queries import Part, Statistics
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.escape import printable
@@ -173,7 +173,7 @@ def _learn_key_files(redactor: Redactor, config: Config) -> None:
     made = (config.data_dir / "session.key", config.data_dir / KEY_NAME)
     for path in (*exposures.key_files(config), *made):
         with suppress(OSError):
-            if path.is_file() and path.stat().st_size <= KEY_FILE_BYTES:
+            if on_disk.is_file(path) and path.stat().st_size <= KEY_FILE_BYTES:
                 is_jaas = path == config.login_config
                 learn = redactor.learn_jaas if is_jaas else redactor.learn_file
                 learn(textfiles.decode(path.read_bytes()))
@@ -301,7 +301,7 @@ def log_files(config: Config, pid: int | None) -> Iterator[Path]:
                     yield (Path(f"/proc/{pid}/cwd") / path).resolve() if pid else path
     if pid is not None:
         with suppress(OSError):
-            if (path := Path(f"/proc/{pid}/fd/2").readlink()).is_file():
+            if on_disk.is_file(path := Path(f"/proc/{pid}/fd/2").readlink()):
                 yield path
 
 
@@ -343,7 +343,7 @@ def end_of_journal(unit: str) -> str:
 
 def _last_bytes(path: Path, count: int) -> bytes:
     """Return a file's last whole lines: the rest of a line may be the rest of a secret."""
-    if path.exists() and not path.is_file():
+    if on_disk.exists(path) and not on_disk.is_file(path):
         raise OSError(f"{path} is not a regular file")
     with path.open("rb") as file:
         start = file.seek(max(0, file.seek(0, os.SEEK_END) - count))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, Reason
 from zkd.ops.client.server_status import ServerStatus, all_healthy, inquire_all
 from zkd.ops.client.target import Target
@@ -35,7 +36,7 @@ def awaited(target: Target, wait_s: float) -> Examined:
         try:
             servers = target.addresses
         except OperatorError:
-            is_directory = target.data is not None or (target.path and target.path.is_dir())
+            is_directory = target.data is not None or (target.path and on_disk.is_dir(target.path))
             if not is_directory or time.monotonic() >= end:
                 raise
             time.sleep(LOOK_AGAIN_S)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.ops.client.target import Target
 from zkd.ops.local import views
@@ -41,7 +42,9 @@ def events_of(
     read = [_content(target) for target in targets]
     timelines = [_events(content, folder, since_ms, until_ms) for content, folder in read]
     pairs = zip(targets, read, strict=True)
-    members = (target for target, (_, folder) in pairs if folder and (folder / "myid").exists())
+    members = (
+        target for target, (_, folder) in pairs if folder and on_disk.exists(folder / "myid")
+    )
     sockets = next(filter(None, map(_sockets_of, members)), None) if of_all else None
     if sockets is None:
         return merged(timelines), Replies()
@@ -87,7 +90,7 @@ def _content(target: Target) -> tuple[bytes, Path | None]:
     """Return the bytes of the timeline of a server or in a bundle, and the data directory if
     they are from one."""
     source = target.path
-    if source is not None and source.is_file():
+    if source is not None and on_disk.is_file(source):
         with source.open("rb") as file:
             head = file.read(16)
         if head.startswith(b"\x1f\x8b"):
@@ -98,13 +101,13 @@ def _content(target: Target) -> tuple[bytes, Path | None]:
             raise OperatorError(
                 "this file is neither a configuration nor a bundle", str(source), _MEND
             )
-    if source is None or source.is_file():
+    if source is None or on_disk.is_file(source):
         source = target.files.data_dir
     try:
         return (source / FILE_NAME).read_bytes(), source
     except FileNotFoundError, NotADirectoryError:
         what = "there is no such directory"
-        if source.is_dir():
+        if on_disk.is_dir(source):
             what = f"this directory has no {FILE_NAME}"
         raise OperatorError(what, str(source), _MEND) from None
 

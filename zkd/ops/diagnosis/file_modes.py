@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.config import Config, exposures
 from zkd.config.exposures import Exposure, open_secrets
 from zkd.ops.client.target import Target
@@ -23,7 +24,7 @@ def local_files(target: Target) -> Config | None:
         config = target.files
     elif config is None and not target.is_named and target.named is None:
         config = configuration.load(None, {})
-    return config if config is not None and config.data_dir.is_dir() else None
+    return config if config is not None and on_disk.is_dir(config.data_dir) else None
 
 
 def wrong_permissions(server: Config) -> list[exposures.Exposure]:

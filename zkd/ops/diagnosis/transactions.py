@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.changes import TxnChange, changes, refusal
 from zkd.base.jute.codec import Malformed
@@ -178,9 +179,9 @@ def opened_log(target: Target) -> Iterator[ScannedLog]:
 
 def _opened(target: Target) -> ScannedLog:
     given = target.path
-    if given is not None and given.is_dir():
+    if given is not None and on_disk.is_dir(given):
         return _in_directory(target.log_dir or given)
-    if given is not None and given.is_file():
+    if given is not None and on_disk.is_file(given):
         with given.open("rb") as file:
             head = file.read(len(SQLITE_MAGIC))
         if head.startswith(SQLITE_MAGIC):
@@ -206,7 +207,7 @@ def _opened(target: Target) -> ScannedLog:
 
 def _in_directory(directory: Path) -> ScannedLog:
     for place in (directory, log_dir_of(directory)):
-        if (path := find_log(place)).exists():
+        if on_disk.exists(path := find_log(place)):
             return ZkdLog(path)
     for place in (directory / FOLDER, directory):
         if files := log_files(place, ALL_ZXIDS):

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, Reason
 from zkd.base.jute.protocol import Err
 from zkd.base.system.files import make_durable
@@ -224,7 +225,7 @@ def source_for(file: Path, server: str) -> Path:
     """Return the CONFIG from which `file` is made. Raises OperatorError if it cannot be made."""
     if (source := config_in(server)) is None:
         raise OperatorError("--write requires a member's CONFIG in -s", code="config_required")
-    if file.exists():
+    if on_disk.exists(file):
         raise OperatorError(
             "the file already exists", str(file), "choose another name", code="file_exists"
         )

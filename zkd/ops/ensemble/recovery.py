@@ -11,6 +11,7 @@ from typing import Any
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, Reason, os_errors_as
 from zkd.base.jute.txn import TxnHeader
 from zkd.base.system.ownership import give_to_owner
@@ -158,13 +159,17 @@ def _runs(line: ServerLine, access: Access) -> bool:
 
 def _held(place: str, access: Access) -> Held:
     path = Path(place)
-    return _in_directory(path) if path.is_dir() else _at_address(access.with_ports(place), access)
+    return (
+        _in_directory(path)
+        if on_disk.is_dir(path)
+        else _at_address(access.with_ports(place), access)
+    )
 
 
 def _in_directory(data_dir: Path, log_dir: Path | None = None) -> Held:
     """Return the last transaction in the log of a server that may run. Raises OperatorError."""
     path = find_log(log_dir or log_dir_of(data_dir))
-    if not path.exists():
+    if not on_disk.exists(path):
         raise OperatorError(
             "no zkd transaction log found",
             str(path.parent),
@@ -214,7 +219,7 @@ def _begin(server: Config, config: Path, sid: int, old: Membership, own: Held) -
 def _keep(config: Path) -> Path:
     """Copy the configuration, which also shows that it can be replaced. Raises OperatorError."""
     number, backup = 1, config.with_name(f"{config.name}{BACKUP}")
-    while backup.exists():
+    while on_disk.exists(backup):
         number += 1
         backup = config.with_name(f"{config.name}{BACKUP}.{number}")
     what = "nothing was changed: the configuration cannot be copied"

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replace_bytes
 from zkd.base.system.ownership import adopt, make_folder
@@ -59,7 +60,7 @@ def write_pid(pid_file: Path, pid: int) -> None:
     try:
         replace_bytes(pid_file, b"%d" % pid, sync="nothing")
     except PermissionError:
-        if not pid_file.exists():
+        if not on_disk.exists(pid_file):
             raise
         _overwrite(pid_file, b"%d" % pid)
 

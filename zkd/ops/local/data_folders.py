@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.system import file_systems, rights
 from zkd.base.system.ownership import make_folder
@@ -69,7 +70,7 @@ def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> Non
                 _refuse_uninitialized(key, folder, config)
             _refuse_file_system(key, folder, config)
             _make(key, folder, make)
-            if folder.exists():
+            if on_disk.exists(folder):
                 _refuse_unusable(key, folder)
         except PermissionError as error:
             what = f"this user cannot access a directory in the path of {key}"
@@ -87,7 +88,11 @@ def _refuse_member_alone(config: Config) -> None:
     """Raise OperatorError if a standalone server would serve the data of an ensemble's member. The
     other members may be serving too, and would never get its writes."""
     my_id = config.data_dir / "myid"
-    kept = None if config.distributed or not my_id.exists() else remembered.read(config.data_dir)
+    kept = (
+        None
+        if config.distributed or not on_disk.exists(my_id)
+        else remembered.read(config.data_dir)
+    )
     if kept is not None and len(kept.active.servers) > 1:
         members = ", ".join(map(str, sorted(kept.active.servers)))
         file = shlex.quote(str(config.source or "CONFIG"))
@@ -105,21 +110,21 @@ def _refuse_uninitialized(key: str, folder: Path, config: Config) -> None:
     """Raise OperatorError for a directory that is missing, or that may be an empty mount point.
     Apache ZooKeeper demands its subdirectory version-2 for this purpose."""
     has_tree = any(config.data_dir.glob(TREES))
-    if folder.exists():
+    if on_disk.exists(folder):
         if not os.access(folder, os.R_OK | os.X_OK):  # reported with its own remedy
             return
-        is_first_start = not has_tree and (config.data_dir / PERMIT_NAME).exists()
+        is_first_start = not has_tree and on_disk.exists(config.data_dir / PERMIT_NAME)
         if is_first_start or any(any(folder.glob(pattern)) for pattern in _INITIALIZED):
             return
     mend = f"for a new server, run: zkd init {shlex.quote(str(config.source or 'CONFIG'))}"
     if has_tree:
         mend = f"if the log is lost for good, create the file {folder / PERMIT_NAME}"
-    state = "has no data" if folder.exists() else "is missing"
+    state = "has no data" if on_disk.exists(folder) else "is missing"
     raise OperatorError(
         f"{key} {state}, and datadir.autocreate is false",
         str(folder),
         f"check that the volume is mounted; {mend}",
-        code="no_data" if folder.exists() else "directory_missing",
+        code="no_data" if on_disk.exists(folder) else "directory_missing",
     )
 
 
@@ -139,9 +144,9 @@ def _refuse_file_system(key: str, folder: Path, config: Config) -> None:
 
 
 def _make(key: str, folder: Path, make: Callable[[Path], object]) -> None:
-    if folder.is_dir():
+    if on_disk.is_dir(folder):
         return
-    if folder.exists() or folder.is_symlink():
+    if on_disk.exists(folder) or on_disk.is_symlink(folder):
         what = f"{key} is not a directory"
         raise OperatorError(
             what,
@@ -152,7 +157,7 @@ def _make(key: str, folder: Path, make: Callable[[Path], object]) -> None:
     try:
         make(folder)
     except OSError as error:
-        above = next(parent for parent in folder.parents if parent.exists())
+        above = next(parent for parent in folder.parents if on_disk.exists(parent))
         mend = (
             "create the directory as root and make this user its owner: "
             f"{rights.how_to_make(folder)}"
@@ -195,7 +200,7 @@ def _refuse_closed_files(config: Config) -> None:
     ):
         if path is None or key not in config.raw or config.plugins_disabled:
             continue
-        if not os.access(path, os.R_OK) and (rights.obstacle(path) != path or path.exists()):
+        if not os.access(path, os.R_OK) and (rights.obstacle(path) != path or on_disk.exists(path)):
             what = f"this user cannot read the file specified by {key}"
             raise OperatorError(what, str(path), rights.how_to_open(path), code="permission_denied")
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights
 from zkd.base.system.file_systems import require_features
@@ -98,7 +99,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Pat
     if apache := [path for path in existing if path.name == APACHE]:
         mend = "migrate this Apache ZooKeeper data (docs/migration.md), or choose another directory"
         raise OperatorError(_HAS_DATA, str(apache[0]), mend, code="apache_data")
-    if my_id is not None and not (data_dir / MYID).exists():
+    if my_id is not None and not on_disk.exists(data_dir / MYID):
         _write_my_id(file, data_dir / MYID, my_id, _refuse_outvoted)
         return
     config = examine(file).config
@@ -106,7 +107,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Pat
     if config is not None and config.distributed and config.my_id == my_id and not was_member:
         _refuse_outvoted(config)
         return
-    if (data_dir / MYID).exists():
+    if on_disk.exists(data_dir / MYID):
         keep = f"start the server with this data and the ID in {data_dir / MYID}"
     elif config is None:
         keep = "add --myid N to keep the data"
@@ -143,14 +144,14 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
             raise OperatorError(
                 what, where, "move the data away, or choose another directory", code="apache_data"
             )
-    if not (data_dir.is_dir() and log_dir.is_dir()):
+    if not (on_disk.is_dir(data_dir) and on_disk.is_dir(log_dir)):
         return ()
     with locked(data_dir, log_dir):
         there = Folders(data_dir, log_dir)
         roll_back(there)
         rename_old_files(log_dir)
         files = [*files_of(log_dir), *files_of(data_dir), *later_snapshots(data_dir, -1)]
-        files += [data_dir / name for name in _KNOWN if (data_dir / name).exists()]
+        files += [data_dir / name for name in _KNOWN if on_disk.exists(data_dir / name)]
         return put_aside(there, dict.fromkeys(files))
 
 
@@ -167,7 +168,7 @@ def _write_my_id(
     """Write myid, and restore the previous file if the configuration is invalid with this ID, or
     if `check` raises OperatorError for it."""
     with os_errors_as("cannot be written", path):
-        before = path.read_bytes() if path.exists() else None
+        before = path.read_bytes() if on_disk.exists(path) else None
         path.write_text(f"{my_id}\n")
         make_durable(path)
     try:

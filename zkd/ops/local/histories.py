@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.ops.archive.history import ArchiveHistory
@@ -35,7 +36,7 @@ def server_history(config: Config, *, whole_log: bool = True) -> Iterator[Archiv
     OperatorError."""
     with leaving_no_trace():
         store = history_store(config)
-        if not find_log(config.data_log_dir).exists() and (left := timelines(store)):
+        if not on_disk.exists(find_log(config.data_log_dir)) and (left := timelines(store)):
             yield ArchiveHistory(left, store.where)
             return
         with closing(present_timeline(config, whole_log=whole_log)) as present:

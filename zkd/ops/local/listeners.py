@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import network
 from zkd.config import Config, holder
@@ -218,6 +219,6 @@ def _is_foreign(config: Config, host: str, port: int) -> bool:
     if not addresses:
         return own is not None  # otherwise the server is in a container that shares the volume
     folder = folder_at(addresses, port)
-    if folder is not None and folder.is_dir():
+    if folder is not None and on_disk.is_dir(folder):
         return not holder.holds(folder, config.data_dir)
     return own is not None and users != {own.stat().st_uid}

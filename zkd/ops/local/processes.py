@@ -18,7 +18,7 @@ from typing import Final
 
 from zmq import ZMQError
 
-from zkd.base import releases
+from zkd.base import on_disk, releases
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import decode
 from zkd.base.bus.open_queries import ANSWER_LIMIT_S, OpenQueries
@@ -67,7 +67,9 @@ def ask(config: Config, kinds: tuple[str, ...], query: Query) -> dict[str, Reply
 
 def may_be_member(config: Config) -> bool:
     """Whether a server may be a member of an ensemble. Without a CONFIG, only myid suggests it."""
-    return config.distributed or (config.source is None and (config.data_dir / "myid").exists())
+    return config.distributed or (
+        config.source is None and on_disk.exists(config.data_dir / "myid")
+    )
 
 
 def committed_of(config: Config) -> int | None:
@@ -175,7 +177,7 @@ def _ask(
 def asking(folder: Path, launches: dict[str, int], query: Query) -> AbstractContextManager[Wait]:
     """Send a query to these processes, and yield the wait for their answers. Raises OperatorError
     if the server is so old that its answers could be misread."""
-    if not (folder / SETTINGS).exists() and (admin := living(folder, "admin")):
+    if not on_disk.exists(folder / SETTINGS) and (admin := living(folder, "admin")):
         # Releases before 1.2.0 lack this file, but so does a server that could not write it.
         question = AskMembers(pack_question("facts", None), RELEASE_WITHIN_S)
         with _asking(folder, admin, question) as wait:

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.storage.files import LOG_NAME, TREES, find_log
@@ -16,13 +17,13 @@ HEAD_BYTES: Final = 64 << 10
 
 def is_configuration(path: Path) -> bool:
     """Whether a file is a server's configuration, judged by its content."""
-    text = _text_in(path) if path.is_file() else None
+    text = _text_in(path) if on_disk.is_file(path) else None
     return text is not None and "dataDir" in text
 
 
 def is_binary(path: Path) -> bool:
     """Whether a path is a regular file that is not text, such as a snapshot or a log."""
-    return path.is_file() and _text_in(path) is None
+    return on_disk.is_file(path) and _text_in(path) is None
 
 
 def _text_in(path: Path) -> str | None:
@@ -53,7 +54,7 @@ def arguments_for(server: Config) -> list[str]:
 def require_folders(config: Config) -> None:
     """Raise OperatorError if dataDir or dataLogDir does not exist."""
     for folder in (config.data_dir, config.data_log_dir):
-        if not folder.is_dir():
+        if not on_disk.is_dir(folder):
             raise OperatorError(
                 "no such directory",
                 str(folder),
@@ -65,7 +66,7 @@ def require_folders(config: Config) -> None:
 def require_log(server: Config) -> None:
     """Raise OperatorError unless the server's directories and its log exist."""
     require_folders(server)
-    if not find_log(server.data_log_dir).exists():
+    if not on_disk.exists(find_log(server.data_log_dir)):
         raise OperatorError(
             f"{LOG_NAME} does not exist",
             str(server.data_log_dir),

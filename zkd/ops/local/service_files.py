@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights, service_user
 from zkd.config import Config
@@ -36,7 +37,7 @@ def closed_files(config: Config, more: Iterable[tuple[str, Path]] = ()) -> list[
     ]
     written = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
     # systemd gives this directory to the service's user at each start, if it is root's.
-    if STATE.exists() and STATE.stat().st_uid == 0:
+    if on_disk.exists(STATE) and STATE.stat().st_uid == 0:
         read = [(key, path) for key, path in read if path and STATE not in path.parents]
         written = {key: path for key, path in written.items() if not path.is_relative_to(STATE)}
     return [*_closed(config, [*written.items(), *read]), *_not_creatable(config, written)]
@@ -46,8 +47,8 @@ def _not_creatable(config: Config, folders: Mapping[str, Path]) -> Iterator[Expo
     """The missing directories that the server's user cannot create. systemd creates STATE."""
     user = service_user.user_of(config.data_dir, config.source)
     for folder, key in {folder: key for key, folder in reversed([*folders.items()])}.items():
-        if user is not None and not folder.exists() and not folder.is_relative_to(STATE):
-            above = next(parent for parent in folder.parents if parent.exists())
+        if user is not None and not on_disk.exists(folder) and not folder.is_relative_to(STATE):
+            above = next(parent for parent in folder.parents if on_disk.exists(parent))
             if user.denial(above, write=True):
                 what = f"the server's user, {user.name}, cannot create {key}"
                 command = rights.how_to_make(folder, user.uid)
@@ -97,7 +98,7 @@ def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposu
     user = service_user.user_of(config.data_dir, config.source)
     exposures: dict[Path, Exposure] = {}
     for key, path in paths:
-        if user is None or path is None or not path.exists():
+        if user is None or path is None or not on_disk.exists(path):
             continue
         write = key in ("dataDir", "dataLogDir")
         if denial := user.denial(path, write=write):

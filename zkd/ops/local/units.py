@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.installation import shipped
 from zkd.base.system.files import make_durable
@@ -84,7 +85,7 @@ class SystemdService:
             file = _below(root, path)
             with os_errors_as("cannot be written", file, "run this as root, or use --root"):
                 if not text:
-                    if file.is_file() and _SIGNATURE in file.read_text():
+                    if on_disk.is_file(file) and _SIGNATURE in file.read_text():
                         file.unlink()  # it names the directories of an earlier configuration
                     continue
                 file.parent.mkdir(parents=True, exist_ok=True)
@@ -175,9 +176,11 @@ def plan(config: Path, program: Path | None, root: Path) -> SystemdService:
 
 def _is_packaged(program: Path, root: Path) -> bool:
     """Whether the units of a package lie below `root`, and run this program."""
-    has_units = any((_below(root, folder) / "zkd.service").is_file() for folder in _PACKAGE_UNITS)
+    has_units = any(
+        on_disk.is_file(_below(root, folder) / "zkd.service") for folder in _PACKAGE_UNITS
+    )
     link = _below(root, Path(SHIPPED_PROGRAM))
-    if link.is_symlink() and (target := link.readlink()).is_absolute():
+    if on_disk.is_symlink(link) and (target := link.readlink()).is_absolute():
         link = _below(root, target)
     is_same = str(program) == SHIPPED_PROGRAM or link.resolve() == _below(root, program).resolve()
     return has_units and is_same
@@ -189,14 +192,16 @@ def unhiding_steps(service: SystemdService, root: Path) -> list[str]:
     Masked units stay masked. `systemctl reenable` points an enabled unit to the package's file."""
     names = sorted(source.name for source in shipped("systemd").iterdir())
     copies = (_below(root, _OTHERS.get(name, _UNITS / name)) for name in names)
-    hiding = [str(path) for path in copies if path.is_file() and not path.is_symlink()]
+    hiding = [
+        str(path) for path in copies if on_disk.is_file(path) and not on_disk.is_symlink(path)
+    ]
     if not (hiding and service.is_packaged):
         return []
     links = sorted(_below(root, _UNITS).glob("*.wants/zkd*"))
     enabled = [
         link.name
         for link in links
-        if link.is_symlink() and str(_below(root, link.parent / link.readlink())) in hiding
+        if on_disk.is_symlink(link) and str(_below(root, link.parent / link.readlink())) in hiding
     ]
     reenable = [f"systemctl reenable {shlex.join(enabled)}"] if enabled else []
     return [f"rm {shlex.join(hiding)}", "systemctl daemon-reload", *reenable]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.file_systems import nearest_directory
 from zkd.base.system.service_user import SERVICE_CONFIGS, ServiceUser
@@ -155,7 +156,7 @@ def _in_use(new: NewServer) -> Iterator[Finding]:
             yield Finding(Level.ERROR, "", what, str(new.config), mend, "data_exists")
             return
     for directory in new.directories:
-        if directory.is_dir() and os.access(directory, os.R_OK):
+        if on_disk.is_dir(directory) and os.access(directory, os.R_OK):
             is_own = directory.stat().st_uid == new.user.uid or directory == STATE
             used = data_in(directory) if is_own else directory.iterdir()
             if any(path.name != "lost+found" and path != new.log_dir for path in used):

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replacing
 from zkd.config.reader import GivenKey
@@ -28,7 +29,7 @@ _SPARE_UNITS: Final = Path("/usr/local/lib/systemd/system")
 
 
 def _write(path: Path, text: str) -> None:
-    if not path.parent.exists():
+    if not on_disk.exists(path.parent):
         make_directory(path.parent)
         set_access(path.parent, 0o755)
     with replacing(path, sync="content and name") as file:
@@ -107,7 +108,7 @@ def stop_old(record: MigrationRecord) -> None:
 def start_zkd(record: MigrationRecord, say: Callable[[str], None]) -> None:
     """Turn the old unit into the stand-in, and start zkd. Raises OperatorError and OSError."""
     if files := _stand_in_files(record):
-        if not files[0].exists():
+        if not on_disk.exists(files[0]):
             stop_unit(record.old.unit)  # another unit may have started it again
         for path in files:
             try:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.installation import shipped
 from zkd.base.system.files import make_durable, replacing
 from zkd.config import reader
@@ -74,7 +74,7 @@ def new_record(plan: MigrationPlan) -> MigrationRecord:
         old.service.enable_by,
         *plan.translation.originals.values(),
     ]
-    needed += [*filter(Path.exists, [old.directories()[0] / "myid"]), *old.jars()]
+    needed += [*filter(on_disk.exists, [old.directories()[0] / "myid"]), *old.jars()]
     return MigrationRecord(
         config=str(new.config),
         stamp=new_stamp(),
@@ -84,7 +84,7 @@ def new_record(plan: MigrationPlan) -> MigrationRecord:
         new_dirs=[str(new.reached_at(path)) for path in (new.data_dir, new.log_dir)],
         old_files=[str(path) for path in needed if path and Path(path).is_absolute()],
         old_settings=rollback_settings(plan.old_texts),
-        previous_config=str(previous) if new.config.exists() else "",
+        previous_config=str(previous) if on_disk.exists(new.config) else "",
         old_unit_file=unit_file,
         mounts={str(point): str(source) for point, source in new.mounts.items()},
     )
@@ -93,7 +93,7 @@ def new_record(plan: MigrationPlan) -> MigrationRecord:
 def make_config_directory(record: MigrationRecord) -> None:
     """Create the directory of the configuration and of the record, if it is missing."""
     directory = Path(record.config).parent
-    if not directory.exists():
+    if not on_disk.exists(directory):
         make_directory(directory)
         set_access(directory, 0o750, group=record.new.gid)
 
@@ -156,9 +156,9 @@ def uninstall(record: MigrationRecord) -> Iterator[Path]:
         yield record.mounts[points[0]] / path.relative_to(points[0]) if points else path
     if record.new.unit:
         host_units.uninstall(record)
-    yield from filter(Path.exists, [config.with_suffix(".files")])
+    yield from filter(on_disk.exists, [config.with_suffix(".files")])
     has_previous = os.path.lexists(record.previous_config)
-    if config.exists() and (has_previous or not record.previous_config):
+    if on_disk.exists(config) and (has_previous or not record.previous_config):
         yield config.replace(config.with_suffix(".switched-back"))
     failpoints.hit("migrate.step")
     if has_previous:

@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system.files import make_durable, open_descriptor, sync_folder
 from zkd.base.units import size
@@ -58,7 +58,7 @@ def lock_out(record: MigrationRecord) -> None:
     with record.old.as_user():
         for aside in kept(record):
             current = aside.with_name(FOLDER)
-            if not aside.exists():
+            if not on_disk.exists(aside):
                 current.rename(aside)
             failpoints.hit("migrate.step")
             current.write_text(_NOTICE)
@@ -104,7 +104,7 @@ def opened(record: MigrationRecord, config: Config) -> Iterator[ApacheFolders]:
 def prepare_return(record: MigrationRecord, config: Config, *, exports: bool) -> None:
     """Create the old directories and myid if they are gone, as after a reboot that has emptied
     /tmp. Raises OperatorError if they cannot take the data."""
-    exports = exports or not all(path.is_dir() for path in kept(record))
+    exports = exports or not all(on_disk.is_dir(path) for path in kept(record))
     if exports:
         _require_log(config)
     needed = sum(map(file_bytes, config.data_dir.glob(f"{TREES}*"))) if exports else 0
@@ -114,7 +114,7 @@ def prepare_return(record: MigrationRecord, config: Config, *, exports: bool) ->
             with os_errors_as("cannot be written", directory, mend):
                 directory.mkdir(parents=True, exist_ok=True)
                 tempfile.TemporaryFile(dir=directory).close()
-        if config.distributed and not (path := Path(record.old_dirs[0], MYID)).exists():
+        if config.distributed and not on_disk.exists(path := Path(record.old_dirs[0], MYID)):
             path.write_text(f"{config.my_id}\n")
     if (free := shutil.disk_usage(record.old_dirs[0]).free) < needed:
         what = f"the export needs about {size(needed)} here, but only {size(free)} is free"
@@ -127,7 +127,7 @@ def prepare_return(record: MigrationRecord, config: Config, *, exports: bool) ->
 
 
 def _require_log(config: Config) -> None:
-    if not find_log(config.data_log_dir).exists():
+    if not on_disk.exists(find_log(config.data_log_dir)):
         what, mend = "zkd's transaction log is missing", "mount its volume, or restore a backup"
         raise OperatorError(what, str(config.data_log_dir), mend, code="log_missing")
 
@@ -213,12 +213,12 @@ def let_in(record: MigrationRecord) -> None:
         for aside in reversed(kept(record)):
             current, exported = aside.with_name(FOLDER), aside.with_name(_EXPORT)
             source = exported / FOLDER if record.is_exported else aside
-            if source.exists():
-                if current.is_dir() and any(current.iterdir()):
+            if on_disk.exists(source):
+                if on_disk.is_dir(current) and any(current.iterdir()):
                     what = "Apache ZooKeeper was started during the migration, and has written here"
                     mend = "stop it, move this directory away, and repeat the command"
                     raise OperatorError(what, str(current), mend, code="apache_data")
-                if current.is_file():
+                if on_disk.is_file(current):
                     current.unlink()
                 failpoints.hit("migrate.step")
                 source.rename(current)

@@ -19,7 +19,7 @@ from typing import Final
 
 import psutil
 
-from zkd.base import syscalls
+from zkd.base import on_disk, syscalls
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system.files import open_descriptor
 from zkd.config import Finding, Level
@@ -176,7 +176,7 @@ def find(named: Path | None) -> OldServer:
         _inspect_start(servers[0])
         return servers[0]
     files = [] if named is None else [named, *(named / name for name in _CONFIGS)]
-    if config := next(filter(Path.is_file, files), None):
+    if config := next(filter(on_disk.is_file, files), None):
         return _stopped(config.absolute())
     raise OperatorError(
         "no Apache ZooKeeper server was found",
@@ -232,7 +232,7 @@ def _of_process(process: psutil.Process, words: list[str]) -> OldServer | None:
         open_files=int(limit[1]) if limit else 0,
     )
     with service.as_user():
-        if output.is_absolute() and os.access(output, os.W_OK) and output.is_file():
+        if output.is_absolute() and os.access(output, os.W_OK) and on_disk.is_file(output):
             service.output = str(output)
         java = jvm.parse(
             words[1:],
@@ -259,7 +259,9 @@ def _inspect_start(server: OldServer) -> None:
         where = str(server.config)
         server.findings.append(Finding(Level.WARNING, "", what, where, mend, "changed_since_start"))
     for directory in server.directories():
-        if not (directory.is_dir() and directory.samefile(f"/proc/{server.pid}/root{directory}")):
+        if not (
+            on_disk.is_dir(directory) and directory.samefile(f"/proc/{server.pid}/root{directory}")
+        ):
             what = "only the server can see this directory, and PrivateTmp= deletes it at a stop"
             mend = f"move the data from /proc/{server.pid}/root{directory} to a lasting directory"
             raise OperatorError(what, str(directory), mend, code="directory_missing")
@@ -306,7 +308,7 @@ def _take_unit(server: OldServer, unit: dict[str, str]) -> None:
     with suppress(OperatorError):  # the status of `is-enabled` is 1 for a disabled unit
         if systemctl("is-enabled", name).split()[:1] in (["enabled"], ["generated"]):
             link = Path("/etc/systemd/system", name)  # `disable` removes a link to the unit's file
-            server.service.enable_by = str(link.resolve()) if link.is_symlink() else name
+            server.service.enable_by = str(link.resolve()) if on_disk.is_symlink(link) else name
     groups = Path(f"/proc/{server.pid}/cgroup").read_text()
     for process, words in command_lines():
         with suppress(OSError):  # the process has exited
@@ -325,7 +327,9 @@ def _stopped(config: Path) -> OldServer:
     data = OldServer(reader, java, None).directories()[0] / "version-2"
     with os_errors_as("cannot be read", data, "specify the zoo.cfg of an Apache ZooKeeper server"):
         owner = data.stat()
-    scripts = [config.with_name(name) for name in _SCRIPTS if config.with_name(name).is_file()]
+    scripts = [
+        config.with_name(name) for name in _SCRIPTS if on_disk.is_file(config.with_name(name))
+    ]
     for path in (config.parent, config, *scripts):
         if path.stat().st_uid not in (0, owner.st_uid, os.geteuid()):
             what = "this belongs neither to root nor to the owner of the server's data"

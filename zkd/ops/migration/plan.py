@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.config import Config, Finding, Level, examine, keys
 from zkd.config.reader import GivenKey, is_dynamic
@@ -208,7 +209,7 @@ def _take_security(old: OldServer, found: OldSurroundings) -> None:
     if (
         texts.get("security.useSystemPropertiesFile") == "true"
         and texts.get("java.security.disableSystemPropertiesFile") != "true"
-        and _SYSTEM_POLICY.exists()
+        and on_disk.exists(_SYSTEM_POLICY)
     ):
         found.take_java(one for one in old.security_lines(_SYSTEM_POLICY) if one.name in judged)
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import psutil
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.service_user import ServiceUser
 from zkd.ops.local import daemon
@@ -92,8 +93,9 @@ class ManagedServer:
                 ["/bin/sh", "-c", '"$@" &', "sh", "/bin/sh", "-c", _LAUNCH, self.pid_file,
                  self.output, *self.command],
                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                cwd=self.directory if Path(self.directory).is_dir() else "/", env=self.environ,
-                umask=self.umask, start_new_session=True, check=False, **self.credentials(),
+                cwd=self.directory if on_disk.is_dir(Path(self.directory)) else "/",
+                env=self.environ, umask=self.umask, start_new_session=True, check=False,
+                **self.credentials(),
             )  # fmt: skip
 
     def stop(self) -> None:
@@ -178,7 +180,7 @@ def service_of(pid: int) -> str:
     """Return the systemd service that contains a process, or "". Raises OSError."""
     groups = Path(f"/proc/{pid}/cgroup").read_text()
     found = re.search(r"^(?:0:|\d+:name=systemd):(?:/[^/]+\.slice)*/([^/]+\.service)", groups, re.M)
-    return found[1] if found and Path("/run/systemd/system").is_dir() else ""
+    return found[1] if found and on_disk.is_dir(Path("/run/systemd/system")) else ""
 
 
 def has_settled(unit: str, stopped: int) -> bool:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from zkd import config as configuration
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.bus.queries import Reply, Statistics
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.units import plural
@@ -221,7 +221,7 @@ def _compare_trees(config: Config, members: MemberProbe) -> str:
         after = statistics()
     except OperatorError as error:
         return f"warning: the tree was not compared: {error.what}"
-    if after.get("tree_mismatches") or (config.data_dir / "diverged.json").exists():
+    if after.get("tree_mismatches") or on_disk.exists(config.data_dir / "diverged.json"):
         what = "zkd's tree differs from the leader's"
         mend = "compare the other members with zkd doctor digest"
         raise OperatorError(what, members.address, mend, code="digest_mismatch")

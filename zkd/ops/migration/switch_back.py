@@ -11,7 +11,7 @@ from typing import Final
 import apsw
 
 from zkd import config as configuration
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.config import Config, running
@@ -83,7 +83,7 @@ def _ending_sessions(order: MigrationOrder, record: MigrationRecord, config: Con
     is_set = "session.key" in config.raw
     try:
         with record.new.as_user(), leaving_no_trace():
-            if not (is_set or (config.data_dir / KEY_NAME).exists()):
+            if not (is_set or on_disk.exists(config.data_dir / KEY_NAME)):
                 return ""
             with closing(current_tree(config, MAX_ZXID)) as tree:
                 ending = sorted(one for one in tree.sessions() if is_set or is_keyed(one))
@@ -184,7 +184,7 @@ def _stop_zkd(order: MigrationOrder, record: MigrationRecord) -> None:
 
 def _old_data_suffices(order: MigrationOrder, record: MigrationRecord, config: Config) -> bool:
     """Whether Apache ZooKeeper can start on its old files without the loss of a write."""
-    if not all(path.is_dir() for path in old_data.kept(record)):
+    if not all(on_disk.is_dir(path) for path in old_data.kept(record)):
         return False
     with record.new.as_user():
         last = last_zxid(config.data_log_dir)
@@ -196,7 +196,7 @@ def _old_data_suffices(order: MigrationOrder, record: MigrationRecord, config: C
 
 def last_zxid(log_dir: Path) -> int:
     """Return the last zxid of a stopped zkd server: 0 without a log, and -1 with a damaged one."""
-    if not find_log(log_dir).exists():
+    if not on_disk.exists(find_log(log_dir)):
         return 0
     try:
         with leaving_no_trace(), closing(LogReader(find_log(log_dir))) as log:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -99,7 +100,7 @@ class RestoreSource:
         path = self.path
         if path is None or self.from_backup:
             return None
-        if not path.is_dir():
+        if not on_disk.is_dir(path):
             return None if is_configuration(path) else path
         is_history = self.moment is not None or any(parse(file.name) for file in path.iterdir())
         return None if is_history else path
@@ -151,7 +152,7 @@ def _described(
         own = (
             timeline
             for timeline in history.timelines
-            if (recorded / ManifestFile(timeline.name).name).exists()
+            if on_disk.exists(recorded / ManifestFile(timeline.name).name)
         )
         is_own = is_own or any(comparable(timeline, point.timeline) for timeline in own)
     return PastTree(

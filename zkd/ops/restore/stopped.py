@@ -16,6 +16,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, Reason
 from zkd.base.system.files import replace_bytes
 from zkd.base.system.ownership import give_to_owner
@@ -223,7 +224,7 @@ def is_running(server: Config) -> bool:
 
 def _require_stopped(server: Config, existing: ExistingData) -> None:
     """Raise OperatorError if the server runs, or has data that may not be replaced."""
-    if not find_log(server.data_log_dir).exists() or not server.data_dir.is_dir():
+    if not on_disk.exists(find_log(server.data_log_dir)) or not on_disk.is_dir(server.data_dir):
         return
     try:
         with locked(server.data_dir, server.data_log_dir):

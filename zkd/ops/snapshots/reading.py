@@ -11,6 +11,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.derived import tree_settings
@@ -46,7 +47,7 @@ def opened_snapshot(path: Path, server: Config | None = None) -> Iterator[TreeRe
 def native_file(path: Path, raw: Mapping[str, str], settings: TreeSettings) -> Iterator[Path]:
     """A file of a native format with the tree of the snapshot `path`; `path` itself unless a plugin
     reads it. `raw`: the configuration for the plugins. Raises OperatorError."""
-    if path.is_file():
+    if on_disk.is_file(path):
         for form in _candidates(path, raw):
             with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
                 if (converted := _converted(form, path, Path(scratch), settings)) is not None:

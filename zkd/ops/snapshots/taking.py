@@ -25,6 +25,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership, rights
 from zkd.base.system.files import open_descriptor, sync_file, sync_folder
@@ -147,14 +148,14 @@ def take(
 
 
 def _check_output(output: Path) -> None:
-    if output.exists():
+    if on_disk.exists(output):
         raise OperatorError(
             "this file already exists",
             str(output),
             "specify another name, or move it away",
             code="file_exists",
         )
-    if not output.parent.is_dir():
+    if not on_disk.is_dir(output.parent):
         raise OperatorError(
             "this directory does not exist",
             str(output.parent),
@@ -191,7 +192,7 @@ def _write(
         if output is None:
             make_folder(path.parent)
             remove_interrupted(path.parent)
-            if path.exists():
+            if on_disk.exists(path):
                 _verify(form, path, tree.zxid)
                 os.utime(path)  # it is the state of this moment, too
                 return path, False
@@ -259,7 +260,7 @@ def _publish(temporary: Path, path: Path) -> None:
     except FileExistsError:
         raise
     except OSError:  # a file system without links
-        if path.exists():
+        if on_disk.exists(path):
             raise FileExistsError(path) from None
         temporary.rename(path)
     sync_folder(path.parent)
@@ -341,7 +342,7 @@ def remove_named(config: Config, names: Iterable[str], *, plan: bool) -> dict[Pa
 
 def manual_snapshots(data_dir: Path) -> list[Path]:
     """Return the snapshots in dataDir/snapshots that were taken by hand."""
-    return sorted(path for path in whole_snapshots(data_dir) if by_hand_mark(path).exists())
+    return sorted(path for path in whole_snapshots(data_dir) if on_disk.exists(by_hand_mark(path)))
 
 
 def _remove(path: Path) -> None:
@@ -360,7 +361,7 @@ def _purge(
     """Remove old snapshots, and return the size of each. With `count`, only that number of each
     format and the manual ones that have not expired stay."""
     folder = config.data_dir / FOLDER
-    if not folder.is_dir():
+    if not on_disk.is_dir(folder):
         return {}
     if forms is None:
         plugins = loader.load(config.raw, "snapshot")
@@ -413,7 +414,7 @@ def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
         match = pattern.fullmatch(path.name)
         with contextlib.suppress(FileNotFoundError):  # another process has removed it
             if match is not None and (at := path.stat()).st_size:
-                by_hand, age_s = by_hand_mark(path).exists(), _read_earlier_age(path)
+                by_hand, age_s = on_disk.exists(by_hand_mark(path)), _read_earlier_age(path)
                 snapshots.append(
                     KeptSnapshot(path, int(match[1], 16), at.st_mtime, at.st_size, by_hand, age_s)
                 )

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
 from zkd.config import Config, keys
@@ -60,7 +61,7 @@ class Snapshots:
         self._ending = threading.Event()
         self._child: subprocess.Popen[str] | None = None
         for left in config.data_dir.glob(LEFT):
-            shutil.rmtree(left) if left.is_dir() else left.unlink()
+            shutil.rmtree(left) if on_disk.is_dir(left) else left.unlink()
 
     def take(self, name: str, *, by_hand: bool = False, scheduled: bool = False) -> dict[str, Any]:
         """Write a snapshot in the format `name` to dataDir/snapshots, and return the object that

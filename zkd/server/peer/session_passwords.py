@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.session_key import SessionKey
 from zkd.base.system import rights, textfiles
@@ -111,7 +112,7 @@ def session_key(config: Config) -> bytes | None:
     if "session.key" not in config.raw:
         if config.servers:
             return None
-        if not path.exists():
+        if not on_disk.exists(path):
             _make(path)
     content = read_key(path)
     key = content.strip()

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.files import sync_folder
@@ -59,7 +60,7 @@ def run_pending_restores(
 ) -> dict[str, Any]:
     """Restore from each snapshot restore-ID.pending in dataDir, before the engine opens. Returns
     the last result, {"ident", "zxid", "before"} or {"ident", "error"}, or {} without one."""
-    if (config.data_dir / JOURNAL).exists():
+    if on_disk.exists(config.data_dir / JOURNAL):
         from zkd.storage.snapshots.restore import roll_back_interrupted
 
         roll_back_interrupted(config.data_dir, config.data_log_dir)

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import combinations
 from pathlib import Path
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import network, rights, service_user
 from zkd.base.system.network import SocketAddress
@@ -93,7 +94,7 @@ def _is_left_to_systemd(error: OperatorError) -> bool:
     made = next(
         (folder for folder in UNIT_DIRECTORIES if Path(error.where).is_relative_to(folder)), None
     )
-    return made is not None and (not made.exists() or made.stat().st_uid == 0)
+    return made is not None and (not on_disk.exists(made) or made.stat().st_uid == 0)
 
 
 def _service_user(config: Config) -> ServiceUser | None:
@@ -126,7 +127,7 @@ def _data(config: Config) -> None:
     settings = storage_settings(config)
     tolerated = (LogMissing,) if lost_log.is_replaceable(settings) else ()
     with suppress(OSError, *tolerated):  # `prepare` has reported an OSError
-        if not find_log(config.data_log_dir).exists():
+        if not on_disk.exists(find_log(config.data_log_dir)):
             recovery.refuse_without_log(config.data_dir, config.data_log_dir, settings)
 
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.bus import places
 from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
@@ -116,7 +117,8 @@ class SocketFolder:
         candidates = [
             folder
             for folder in dict.fromkeys((*wanted, *self._others()))
-            if data_dir.is_dir() or not folder.is_relative_to(data_dir)  # that is not made again
+            if on_disk.is_dir(data_dir)
+            or not folder.is_relative_to(data_dir)  # that is not made again
         ]
         try:
             self.path = make_runtime_dir(candidates, data_dir)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.attempts import public
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
@@ -53,7 +54,7 @@ def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
             "no such process", str(pid), "start the server", code="not_running"
         ) from None
     end = time.monotonic() + RELOAD_WITHIN_S
-    while not answer.exists():
+    while not on_disk.exists(answer):
         if time.monotonic() > end:
             what = f"the server did not respond within {RELOAD_WITHIN_S:.0f} s"
             mend = "look for reload.done in the server's log"

@@ -17,6 +17,7 @@ from struct import Struct
 from typing import BinaryIO
 from zlib import adler32
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.txn import HEADER_BYTES
 from zkd.storage.apache.snapshot_file import (
@@ -161,7 +162,7 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
     """Raise OperatorError if either directory contains data of Apache ZooKeeper."""
     for folder in (data_dir, log_dir):
         old = folder / FOLDER
-        if old.is_dir() and any(old.iterdir()):
+        if on_disk.is_dir(old) and any(old.iterdir()):
             source = shlex.join(map(str, dict.fromkeys((data_dir, log_dir))))
             raise OperatorError(
                 "this directory contains Apache ZooKeeper data and no zkd data",
@@ -234,7 +235,7 @@ def _require_next(zxid: int, last: int, path: Path) -> None:
 
 def log_files(folder: Path, zxid: int) -> list[Path]:
     """Return the log files in order, from the one that may hold the transaction after `zxid`."""
-    paths = folder.iterdir() if folder.is_dir() else ()  # glob would hide a PermissionError
+    paths = folder.iterdir() if on_disk.is_dir(folder) else ()  # glob would hide a PermissionError
     logs = sorted((_first(path), path) for path in paths if _first(path) >= 0)
     begun = [index for index, (first, _) in enumerate(logs) if first <= zxid + 1]
     return [path for _, path in logs[begun[-1] if begun else 0 :]]

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.system.files import replace_bytes, sync_file, sync_folder
 from zkd.storage.files import SNAPSHOTS_NAME
 
@@ -66,7 +67,7 @@ class Folders:
 
     def _asides(self) -> Iterator[Path]:
         for folder in self.all:
-            if folder.is_dir():
+            if on_disk.is_dir(folder):
                 yield from folder.iterdir()
 
 
@@ -133,17 +134,17 @@ def common_zxid(folder: Path) -> int | None:
 def roll_back(folders: Folders) -> bool:
     """Undo the moves of an interrupted `move`. Returns False if none was interrupted."""
     journal = folders.data / JOURNAL
-    if not journal.exists():
+    if not on_disk.exists(journal):
         return False
     moves = [_read(folders, step) for step in json.loads(journal.read_text())]
     if all(
-        step.target.exists() for step in moves if step.aside
+        on_disk.exists(step.target) for step in moves if step.aside
     ):  # otherwise none of the others began
         for step in reversed(moves):
-            if not step.aside and step.target.exists() and not step.source.exists():
+            if not step.aside and on_disk.exists(step.target) and not on_disk.exists(step.source):
                 step.target.rename(step.source)
     for step in reversed(moves):
-        if step.aside and step.target.exists():
+        if step.aside and on_disk.exists(step.target):
             step.target.rename(step.source)
     for folder in folders_of(moves):
         remove_empty(folder)
@@ -155,7 +156,7 @@ def roll_back(folders: Folders) -> bool:
 
 def remove_empty(folder: Path) -> None:
     """Remove a directory for files moved aside, if it contains nothing but about.json."""
-    if folder.is_dir() and {path.name for path in folder.iterdir()} <= {ABOUT}:
+    if on_disk.is_dir(folder) and {path.name for path in folder.iterdir()} <= {ABOUT}:
         (folder / ABOUT).unlink(missing_ok=True)
         folder.rmdir()
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
@@ -143,7 +144,7 @@ def last_durable(data_dir: Path, claims: MarkClaims | None, vfs: str = "") -> in
 def _has_tables(path: Path, vfs: str) -> bool:
     """Whether a tree file's tables were ever committed."""
     # A new file changes to WAL mode with a rollback journal, which a reader cannot roll back.
-    if Path(f"{path}-journal").exists() and path.stat().st_size <= database.PAGE_BYTES:
+    if on_disk.exists(Path(f"{path}-journal")) and path.stat().st_size <= database.PAGE_BYTES:
         return False
     with closing(database.open_reader(path, 0, vfs)) as db:
         return db.table_exists(None, "meta")
@@ -171,14 +172,14 @@ def _unreadable(path: Path, error: Exception, code: str, mend: str = "") -> File
     OperatorError if the disk or permissions are the cause: a repair would discard intact data."""
     if isinstance(error, OperatorError):
         return FileFinding(str(path), error.what, error.mend or mend, error.code or code)
-    if path.exists() and (refusal := inaccessible(path, error)):
+    if on_disk.exists(path) and (refusal := inaccessible(path, error)):
         raise refusal from error
     return FileFinding(str(path), f"cannot be read: {error}", mend, code)
 
 
 def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
     """Return the tree's zxid, or None if it cannot be opened (`check_tree_file` reports why)."""
-    if not path.exists():
+    if not on_disk.exists(path):
         return None
     try:
         with closing(TreeReader(path, tree_id=meta.id)) as reader:
@@ -287,7 +288,7 @@ def check_tree_file(
     """Return the defects of one tree-N.db or snapshot. If `contents` is false, only SQLite's
     structure is checked. The result depends on no setting, because a command may know none."""
     where = str(path)
-    if not path.exists():
+    if not on_disk.exists(path):
         return [FileFinding(where, "is missing", code="tree_missing")]
     try:
         reader = TreeReader(path, tree_id=tree_id)
@@ -317,7 +318,7 @@ def check_tree_file(
 
 def _has_intact_pages(reader: TreeReader, progress: Progress) -> bool:
     """Whether a tree file passes the quick verification, which is for files without a WAL."""
-    if database.wal_path(reader.path.resolve()).exists():
+    if on_disk.exists(database.wal_path(reader.path.resolve())):
         return False
     count = reader.node_count - 1
     with suppress(OSError):  # SQLite reports it too

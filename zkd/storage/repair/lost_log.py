@@ -13,6 +13,7 @@ from pathlib import Path
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file
 from zkd.storage.files import (
@@ -66,7 +67,7 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
         log_dir / MARK_NAME,
     ]
     folders = Folders(data_dir, log_dir)
-    moves = moves_aside(filter(Path.exists, old), folders.new_set(REPLACED))
+    moves = moves_aside(filter(on_disk.exists, old), folders.new_set(REPLACED))
     move(folders, [*moves, Move(draft, log_dir / LOG_NAME, aside=False)])
     aside = "".join(f"; the old files are in {folder}" for folder in folders_of(moves))
     return f"{log_dir} had no usable log for {path}: a new log starts at 0x{zxid:x}{aside}"
@@ -75,7 +76,7 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
 def _is_lost(path: Path, tree_id: bytes, generation: int, settings: StorageSettings) -> bool:
     """Whether the log is missing, unreadable, empty or older than the tree. The log of another tree
     does not count as lost, because two servers' files may have been exchanged."""
-    if not path.exists():
+    if not on_disk.exists(path):
         return True
     try:
         with closing(LogReader(path, vfs=settings.vfs)) as log:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import apsw
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.bus.messages import Txn
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
@@ -160,7 +160,7 @@ def _open_files(
     progress: Progress | None,
 ) -> Opened:
     log_path = log_dir / LOG_NAME
-    created = not log_path.exists()
+    created = not on_disk.exists(log_path)
     if created:
         refuse_without_log(data_dir, log_dir, settings)
         if not settings.autocreate:
@@ -199,7 +199,7 @@ def _open_files(
             opened.committed = max(
                 tree.zxid, 0 if opened.must_synchronize else min(marked, log.end)
             )
-            if (data_dir / END_SESSIONS_NAME).exists():
+            if on_disk.exists(data_dir / END_SESSIONS_NAME):
                 if settings.commit_on_append or opened.committed > tree.zxid:
                     opened.ends_sessions = True
                 else:  # a member replays only what its leader has committed
@@ -232,11 +232,11 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
             str(saved[0]),
             "restore a snapshot (docs/repair.md)",
         )
-    if any((folder / "version-2").is_dir() for folder in (data_dir, log_dir)):
+    if any(on_disk.is_dir(folder / "version-2") for folder in (data_dir, log_dir)):
         from zkd.storage.apache.log_file import refuse_folders  # late: it slows every start
 
         refuse_folders(data_dir, log_dir)
-    if not settings.autocreate and not (permit := data_dir / PERMIT_NAME).exists():
+    if not settings.autocreate and not on_disk.exists(permit := data_dir / PERMIT_NAME):
         raise OperatorError(
             "there is no data, and db.autocreate=false prevents starting without data",
             str(data_dir),
@@ -271,9 +271,9 @@ def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: Stora
 def open_tree_writer(log: LogWriter, data_dir: Path, settings: StorageSettings) -> TreeWriter:
     """Open the tree file that belongs to a log. Raises TreeDamaged."""
     path = tree_path(data_dir, log.meta.generation)
-    if not path.exists() and settings.trust_empty and log.meta.purged_to == 0:
+    if not on_disk.exists(path) and settings.trust_empty and log.meta.purged_to == 0:
         _fresh_tree(log, data_dir, log.meta.generation, settings)
-    if not path.exists():
+    if not on_disk.exists(path):
         raise TreeDamaged(
             f"{log.path} refers to this tree, which does not exist"
             + (", and no longer starts with the first transaction" if settings.trust_empty else ""),
@@ -446,7 +446,7 @@ def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
 def _remove_leftovers(data_dir: Path, log_dir: Path, generation: int) -> None:
     """Remove the trees of other generations, and the temporary files of killed processes."""
     for path in list(data_dir.glob(UNPACKED)):
-        shutil.rmtree(path) if path.is_dir() else path.unlink()
+        shutil.rmtree(path) if on_disk.is_dir(path) else path.unlink()
     for path in {*data_dir.glob(f"*{SAVED}"), *log_dir.glob(f"*{SAVED}")}:
         path.unlink()
     for path in list(data_dir.iterdir()):

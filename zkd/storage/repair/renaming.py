@@ -12,7 +12,7 @@ import os
 import shutil
 from pathlib import Path
 
-from zkd.base import failpoints
+from zkd.base import failpoints, on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME, WAL_SUFFIXES
@@ -26,11 +26,11 @@ COMPANIONS = (
 def rename_old_files(folder: Path) -> None:
     """Rename the log in dataLogDir if it has its old name. Raises OperatorError for two logs."""
     old, new = folder / OLD_LOG_NAME, folder / LOG_NAME
-    if not old.exists():
-        if new.exists():
+    if not on_disk.exists(old):
+        if on_disk.exists(new):
             _remove_old(folder)
         return
-    if new.exists():
+    if on_disk.exists(new):
         raise OperatorError(
             f"there are two logs: {OLD_LOG_NAME}, from an earlier version of zkd, and {LOG_NAME}",
             str(folder),
@@ -40,7 +40,7 @@ def rename_old_files(folder: Path) -> None:
         )
     for before, after in COMPANIONS:
         (folder / after).unlink(missing_ok=True)  # left by an interrupted renaming
-        if (folder / before).exists():
+        if on_disk.exists(folder / before):
             _link_or_copy(folder / before, folder / after)
     sync_folder(folder)
     failpoints.hit("names.beside")

@@ -18,6 +18,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replace_bytes, replacing, sync_file, sync_folder
 from zkd.base.system.folder_watch import FolderWatch
@@ -111,9 +112,9 @@ class OpenFiles:
         for db, path in ((self._tree.db, self._tree.path), (self._log.db, self._log.path)):
             is_log = db is self._log.db
             others = [file.path for file in values] if is_log else []
-            if path in lost and path.exists():
+            if path in lost and on_disk.exists(path):
                 others += database_files(path) + (self._log.values.unlisted() if is_log else [])
-            if others := [other for other in others if other.exists()]:
+            if others := [other for other in others if on_disk.exists(other)]:
                 self._folders.data.mkdir(parents=True, exist_ok=True)
                 moved += put_aside(self._folders, others, FOUND)
             for file in values if is_log else ():
@@ -128,7 +129,7 @@ class OpenFiles:
             if self._mark.path in lost:
                 self._mark.renew(claims)
             for path, content in self._small.items():
-                if not path.exists():
+                if not on_disk.exists(path):
                     replace_bytes(path, content, sync="content and name")
         return moved
 
@@ -136,7 +137,7 @@ class OpenFiles:
 def require_same_volume(folder: Path, device: int) -> None:
     """Raise OperatorError unless `folder`, or its nearest existing ancestor, is on the file system
     `device`. The data of an unmounted volume must not be written to its mount point."""
-    existing = next(path for path in (folder, *folder.parents) if path.exists())
+    existing = next(path for path in (folder, *folder.parents) if on_disk.exists(path))
     if existing.stat().st_dev != device:
         raise OperatorError(
             "the directory is now on a different file system from the open files",
@@ -194,7 +195,7 @@ def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:
 
 def require_room(tree: Path) -> None:
     """Raise OperatorError if the disk has no room for a copy of this tree."""
-    needed = sum(path.stat().st_size for path in database_files(tree) if path.exists())
+    needed = sum(path.stat().st_size for path in database_files(tree) if on_disk.exists(path))
     if shutil.disk_usage(tree.parent).free < needed:
         what = (
             "this server's data cannot be moved aside, so it is not replaced with the leader's data"

@@ -10,6 +10,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.storage.apache.log_file import LOG_MAGIC
 from zkd.storage.apache.snappy import HEADER_BYTES as SNAPPY_HEADER_BYTES
@@ -86,7 +87,11 @@ def recognize_file(path: Path) -> SnapshotKind:
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
     kind = recognize(head, str(path))
-    if not kind.apache and not kind.packed and not path.with_name(path.name + "-wal").exists():
+    if (
+        not kind.apache
+        and not kind.packed
+        and not on_disk.exists(path.with_name(path.name + "-wal"))
+    ):
         refuse_cut_off(head, path.stat().st_size, str(path))
     return kind
 

@@ -16,6 +16,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import INT
@@ -120,7 +121,7 @@ def _zxids_in(folder: Path) -> Iterator[int]:
     claims, _ = read_mark(find_mark(folder))
     if claims is not None:
         yield from (claims.zxid, claims.accepted_epoch << 32)
-    if find_log(folder).exists():
+    if on_disk.exists(find_log(folder)):
         with suppress(*_DAMAGE), closing(LogReader(find_log(folder))) as log:
             yield from (log.last(), log.meta().accepted_epoch << 32)
     for path in folder.glob(TREES):
@@ -132,7 +133,7 @@ def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[P
     """Prepare to replace identity.json by `new`, or to remove it if `new` is None. Returns the old
     file to move aside, if any, and the rename of a temporary file that contains `new`."""
     present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
-    aside = [present] if present.exists() else []
+    aside = [present] if on_disk.exists(present) else []
     if new is None:
         return aside, []
     fresh.write_text(new.text() + "\n")

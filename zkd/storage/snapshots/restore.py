@@ -23,6 +23,7 @@ from typing import Any
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute import txn
@@ -126,8 +127,8 @@ def restore(
     `before_replacing` is called after the snapshot is checked, while the old files are still in
     place. `other_ensemble` allows a snapshot of another ensemble."""
     renewal = renewal or Renewal()
-    if snapshot.is_dir():
-        if find_log(snapshot).exists():
+    if on_disk.is_dir(snapshot):
+        if on_disk.exists(find_log(snapshot)):
             raise OperatorError(
                 "this is a directory with a server's files, not a snapshot",
                 str(snapshot),
@@ -142,7 +143,7 @@ def restore(
         raise OperatorError(
             "this is a directory, not a snapshot file", str(snapshot), mend, code="no_snapshot"
         )
-    if not snapshot.is_file():
+    if not on_disk.is_file(snapshot):
         raise OperatorError(
             "there is no such snapshot", str(snapshot), "see `zkd snapshot`", code="not_found"
         )
@@ -313,7 +314,7 @@ def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
     """Raise OperatorError for Apache ZooKeeper's data, or for zkd's if `existing` is REFUSE."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
-        if old.is_dir() and any(old.iterdir()):
+        if on_disk.is_dir(old) and any(old.iterdir()):
             raise OperatorError(
                 "this directory contains Apache ZooKeeper data",
                 str(old),
@@ -335,7 +336,9 @@ def files_of(folder: Path) -> list[Path]:
     """Return a server's data files in one directory, beginning with the log's main file."""
     log = database_files(folder / LOG_NAME) + value_files(folder)
     files = [
-        path for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME] if path.exists()
+        path
+        for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME]
+        if on_disk.exists(path)
     ]
     return files + sorted(path for path in folder.iterdir() if TREE_FILE.match(path.name))
 
@@ -421,7 +424,9 @@ class RestoreJob:
             self._put_aside([*old_files, *self._given_up(), *old_identity], *new_identity, new_log)
         except BaseException:
             (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
-            if fresh.exists():  # otherwise it has become the server's log, which needs the tree
+            if on_disk.exists(
+                fresh
+            ):  # otherwise it has become the server's log, which needs the tree
                 remove_tree(tree_path(self.data_dir, number))
             remove_tree(fresh)
             raise
@@ -493,7 +498,7 @@ class RestoreJob:
 
     def _log_to_keep(self) -> Path:
         path = find_log(self.log_dir)
-        if not path.exists():
+        if not on_disk.exists(path):
             raise OperatorError("there is no log to keep", str(path), MEND_LOG, code="log_missing")
         return path
 
@@ -599,8 +604,10 @@ def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
     """Return the snapshots above `zxid`, with the marker files of those taken by hand. A server
     that is restored to `zxid` must not find them, because they contain discarded transactions."""
     snapshots = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
-    later = sorted(path for path in snapshots if path.is_file() and zxid_of(path.name) > zxid)
-    return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
+    later = sorted(
+        path for path in snapshots if on_disk.is_file(path) and zxid_of(path.name) > zxid
+    )
+    return later + [mark for path in later if on_disk.exists(mark := by_hand_mark(path))]
 
 
 def _unidentified(log: LogReader) -> OperatorError:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
@@ -27,7 +28,7 @@ def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
     """Give a stopped server's data a new ensemble ID as an independent copy, and remove its list of
     members and its session key. Returns the previous identity. Raises OperatorError."""
     path = find_log(log_dir)
-    if not path.exists():
+    if not on_disk.exists(path):
         mend = "first copy the dataDir and dataLogDir of the original server there"
         raise OperatorError("there is no zkd transaction log", str(log_dir), mend)
     with locked(data_dir, log_dir):

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
@@ -61,7 +62,7 @@ class SnapshotInfo:
 
 def list_snapshots(folder: Path) -> list[SnapshotInfo]:
     """Return all snapshots in a directory, the highest zxid first."""
-    if not folder.is_dir():
+    if not on_disk.is_dir(folder):
         return []
     snapshots = []
     for path in folder.iterdir():

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.errors import OperatorError
 from zkd.storage import identity
@@ -83,7 +84,7 @@ def undo(
     replaced-* or undone-* directory. If OperatorError is raised, nothing was changed.
     `before_replacing` is called while the current files are still in place."""
     for directory in (data_dir, log_dir):
-        if not directory.is_dir():
+        if not on_disk.is_dir(directory):
             raise OperatorError(
                 "there is no such directory",
                 str(directory),
@@ -113,7 +114,7 @@ def _may_have_served(folders: Folders, name: str) -> bool:
     """Whether the server may have served clients since its old files moved to directory `name`."""
     if identity.read_or_empty(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
         return True
-    if not find_log(folders.log).exists():
+    if not on_disk.exists(find_log(folders.log)):
         return False
     try:
         with leaving_no_trace(), closing(LogReader(find_log(folders.log))) as log:
@@ -126,7 +127,7 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
     """Return the name of the directory to recover files from: `folder` if given, or else the
     directory of files replaced by the last restore. A restore that kept the log does not count."""
     replaced, undone = (
-        [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
+        [name for name in folders.sets(kind) if on_disk.exists(find_log(folders.log / name))]
         for kind in (REPLACED, UNDONE)
     )
     known = ", ".join(str(folders.log / name) for name in (*replaced, *undone))
@@ -139,7 +140,7 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
         for name in folders.sets(REPLACED):
             if name in replaced:
                 return name
-            if (folders.data / name / IDENTITY_NAME).exists():
+            if on_disk.exists(folders.data / name / IDENTITY_NAME):
                 what = "the last restore found no log to save, so it cannot be undone"
                 again = "run `zkd restore FILE CONFIG --replace` with the tree-N.db there"
                 older = f"; for older data, {mend}" if known else ""
@@ -170,7 +171,7 @@ def _exchange(
 ) -> tuple[Path, ...]:
     """Move the current files aside, and move the files in the subdirectories `name` back, with the
     identity `renewed` if given. Returns the directories of the files moved aside."""
-    sources = [folder / name for folder in folders.all if (folder / name).is_dir()]
+    sources = [folder / name for folder in folders.all if on_disk.is_dir(folder / name)]
     _keep_promise(folders.log, find_log(folders.log / name), settings)
     back = [
         Move(path, folder.parent / path.name, aside=False)
@@ -183,11 +184,11 @@ def _exchange(
     common = common_zxid(folders.log / name)
     if common is not None:
         present += later_snapshots(folders.data, common)
-    present += [step.target for step in back if step.target.exists()]
+    present += [step.target for step in back if on_disk.exists(step.target)]
     aside = moves_aside(dict.fromkeys(present), folders.new_set(UNDONE))
     order = folders.data / f"restore-{END_SESSIONS_NAME}"
     try:
-        if ends_sessions and not (folders.data / name / END_SESSIONS_NAME).exists():
+        if ends_sessions and not on_disk.exists(folders.data / name / END_SESSIONS_NAME):
             order_end_of_sessions(order)
             back.append(Move(order, folders.data / END_SESSIONS_NAME, aside=False))
         move(folders, [*aside, *new_identity, *back], common)

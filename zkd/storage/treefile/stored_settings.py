@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.storage import database
 from zkd.storage.errors import DiskFull
 from zkd.storage.files import TREE_FILE, TREES, find_log, is_locked, tree_path
@@ -51,7 +52,7 @@ def is_member(db: apsw.Connection) -> bool:
 def log_dir_of(data_dir: Path) -> Path:
     """Return the dataLogDir of the tree in `data_dir`. That is `data_dir` itself if it contains a
     log, if the tree names no other directory with a log, or if the tree is a copy."""
-    if find_log(data_dir).exists() or not data_dir.is_dir():
+    if on_disk.exists(find_log(data_dir)) or not on_disk.is_dir(data_dir):
         return data_dir
     generations = [
         int(match[1]) for path in data_dir.iterdir() if (match := TREE_FILE.match(path.name))
@@ -67,7 +68,7 @@ def log_dir_of(data_dir: Path) -> Path:
         return data_dir  # damaged: `zkd check` says so
     stored = meta.get("log_dir")
     folder = Path(stored) if stored and isinstance(stored, str) else data_dir
-    if not find_log(folder).exists() or _is_copy(data_dir, meta.get("data_dir"), folder):
+    if not on_disk.exists(find_log(folder)) or _is_copy(data_dir, meta.get("data_dir"), folder):
         return data_dir
     return folder
 

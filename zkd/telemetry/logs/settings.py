@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights, textfiles
 from zkd.config.kinds import BYTES, MIB
@@ -185,7 +186,7 @@ def try_sink(output: Output, server: str) -> None:
     """Raise the OperatorError that `open_sink` would raise, and create no file."""
     if output.to == "file":
         with _log_file(output, server) as path:
-            if path.exists():
+            if on_disk.exists(path):
                 os.close(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK))
             else:
                 rights.try_making(path)

@@ -21,6 +21,7 @@ from select import PIPE_BUF
 from time import monotonic
 from typing import Protocol
 
+from zkd.base import on_disk
 from zkd.base.system.files import open_descriptor
 from zkd.base.system.ownership import adopt, make_folder
 from zkd.base.system.rights import keep_access, open_log
@@ -127,7 +128,7 @@ class FileSink:
         """The last line was written in part: the disk was full."""
         make_folder(path.parent)
         self._folder = path.parent.stat()
-        is_new = path not in _open_logs and not path.exists()
+        is_new = path not in _open_logs and not on_disk.exists(path)
         self._fd = self._open()
         if is_new:
             adopt(path)
@@ -179,7 +180,7 @@ class FileSink:
     def _make_folder(self) -> None:
         """Make the log's directory again if it was removed."""
         folder = self._path.parent
-        if not folder.is_dir():
+        if not on_disk.is_dir(folder):
             folder.mkdir(parents=True, exist_ok=True)
             with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) as fd:
                 keep_access(fd, self._folder)
@@ -196,7 +197,7 @@ class FileSink:
     def _shift(self) -> None:
         for number in range(self._keep - 1, 0, -1):
             older = Path(f"{self._path}.{number}")
-            if older.exists():
+            if on_disk.exists(older):
                 older.replace(f"{self._path}.{number + 1}")
         if self._keep:
             self._path.replace(f"{self._path}.1")

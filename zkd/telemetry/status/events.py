@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.errors import BAD_JSON
 from zkd.base.escape import printable
 from zkd.base.jute.names import op_name
@@ -197,7 +198,7 @@ def latest_events(data_dir: Path) -> tuple[list[TimelineEvent], list[TimelineEve
     up to two events for each second. Both lists are empty if the file cannot be read."""
     end = b""
     with suppress(OSError):
-        if (path := data_dir / FILE_NAME).is_file():
+        if on_disk.is_file(path := data_dir / FILE_NAME):
             with path.open("rb") as file:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - END_BYTES))
                 end = file.read()

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_at
 from zkd.base.jute.records import ACL, Id
@@ -29,11 +30,11 @@ from zkd.tree.settings import TreeSettings
 @contextmanager
 def new_file(path: Path) -> Iterator[IO[bytes]]:
     """Yield a private file that gets its name when it is complete. Raises OperatorError."""
-    if path.exists():
+    if on_disk.exists(path):
         raise OperatorError(
             "the file already exists", str(path), "choose another name", code="file_exists"
         )
-    if not path.parent.is_dir():
+    if not on_disk.is_dir(path.parent):
         raise OperatorError(
             "there is no such directory", str(path.parent), "create it first", code="not_found"
         )
@@ -95,7 +96,7 @@ def names_files(target: Target) -> bool:
     name may be a host's is not: `zkd ensemble create` names its directories after hosts."""
     if (path := target.path) is None:
         return False
-    if path.is_dir():
+    if on_disk.is_dir(path):
         return path.name != target.given or any(path.glob("*.db"))
     return target.data is not None or target.stored is not None
 

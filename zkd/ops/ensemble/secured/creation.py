@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.addresses import WILDCARDS, is_loopback
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import users as users_file
@@ -126,7 +127,7 @@ def extend(
     before = stored = files_in.read_text(source)
     members = _members_in(before, source)
     known = {line.addresses[0].host: line for line in members.servers.values()}
-    present = [line for host, line in known.items() if (directory / host).exists()]
+    present = [line for host, line in known.items() if on_disk.exists(directory / host)]
     named = files_in.shared_files(directory)
     configs: Files = {}
     if settings_file is not None:
@@ -135,7 +136,9 @@ def extend(
         configs = _with_settings(directory, present, more.values)
     new = {host: role for host, role in roles.items() if host not in known}
     joiners = _new_lines(members, new, next(iter(known.values())).addresses[0])
-    again = [known[host] for host in roles if host in known and not (directory / host).exists()]
+    again = [
+        known[host] for host in roles if host in known and not on_disk.exists(directory / host)
+    ]
     secrets = files_in.read_secrets(directory)
     clients = {*users, *map(str, secrets.users.get("clients") or {})}
     template = texts.with_lines(separation.for_users(before, clients), joiners)
@@ -153,7 +156,7 @@ def extend(
         first = replace(line, role=OBSERVER) if line in joiners else line
         files |= contents.member(members, first)
         targets = contents.target(line).items()
-        files |= {name: data for name, data in targets if not (directory / name).exists()}
+        files |= {name: data for name, data in targets if not on_disk.exists(directory / name)}
     if checked := [*written.members, *(present if settings_file else ())]:
         after, where = _members_in(template, source), str(settings_file or source)
         written.warnings += _warnings(files | configs, checked, after, where)
@@ -166,12 +169,12 @@ def extend(
     if written.users:
         users_file.write(directory / names.USERS_FILE, secrets.users)
     copies = (directory / host / names.USERS_FILE for host in known)
-    for copy in filter(Path.exists, copies):
+    for copy in filter(on_disk.exists, copies):
         if users_file.document(copy) != secrets.users:
             users_file.write(copy, secrets.users)
             written.changed.append(copy)
     passwords = (directory / host / names.OPERATOR_PASSWORD for host in known)
-    for copy in filter(Path.exists, passwords):
+    for copy in filter(on_disk.exists, passwords):
         if files_in.read_text(copy).strip() != secrets.operator_password:
             with files_in.reporting(copy):
                 dynamic_files.replace_file(copy, f"{secrets.operator_password}\n".encode(), copy)
@@ -207,7 +210,7 @@ def _with_users(
     `configs`: the files that have changed so far."""
     changed = dict(configs)
     for name in (f"{line.addresses[0].host}/{names.CONFIG}" for line in lines):
-        if (directory / name).exists():
+        if on_disk.exists(directory / name):
             text = (
                 configs[name].decode() if name in configs else files_in.read_text(directory / name)
             )
@@ -382,13 +385,13 @@ def read(source: Path, template: str) -> Further:
 def _named_file(path: Path, key: str, where: str) -> dict[str, bytes]:
     with files_in.reporting(path):
         if path.name in names.OF_A_MEMBER:
-            if not path.exists():
+            if not on_disk.exists(path):
                 return {}  # the ensemble's own file
             what = f"each member already has another file named {path.name}"
             raise OperatorError(
                 what, where, f"rename {path}, and change {key}", code="reserved_name"
             )
-        if not path.is_file():
+        if not on_disk.is_file(path):
             if mend := comment_advice(path.name):
                 what = f"{key}: the text after # is part of the file's name"
                 raise OperatorError(what, where, mend, code="comment_in_value")

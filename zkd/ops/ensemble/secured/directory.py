@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError, system_code
 from zkd.base.sasl import users
 from zkd.base.system.files import make_durable
@@ -22,9 +23,9 @@ def is_new(directory: Path) -> bool:
     """Whether a directory is missing or empty. OperatorError if it has other files than an
     ensemble's."""
     with reporting(directory):
-        if not directory.exists() or not any(directory.iterdir()):
+        if not on_disk.exists(directory) or not any(directory.iterdir()):
             return True
-        if (directory / names.TEMPLATE).exists():
+        if on_disk.exists(directory / names.TEMPLATE):
             return False
     raise OperatorError(
         f"this directory is not empty, and contains no {names.TEMPLATE}",
@@ -53,7 +54,7 @@ def read_secrets(directory: Path) -> Secrets:
 def certificates_in(directory: Path) -> list[Path]:
     """Return the files with a key and a certificate in the directory of a CA or an ensemble."""
     patterns = ["*.pem"]
-    if (directory / names.TEMPLATE).exists():
+    if on_disk.exists(directory / names.TEMPLATE):
         patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
     paths = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
     own = (path for path in paths if path.parent != directory / names.SHARED_FILES)
@@ -97,7 +98,9 @@ def add(directory: Path, files: Files) -> None:
         with reporting(directory):
             for name, data in files.items():
                 path = directory / name
-                for missing in reversed([parent for parent in path.parents if not parent.exists()]):
+                for missing in reversed(
+                    [parent for parent in path.parents if not on_disk.exists(parent)]
+                ):
                     missing.mkdir(0o700)
                     made.append(missing)
                 descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -107,14 +110,16 @@ def add(directory: Path, files: Files) -> None:
             make_durable(*made)
     except BaseException:
         for path in reversed(made):
-            path.rmdir() if path.is_dir() else path.unlink()
+            path.rmdir() if on_disk.is_dir(path) else path.unlink()
         raise
 
 
 def update(directory: Path, files: Files) -> list[Path]:
     """Write the files that are missing or differ, and return them. Raises OperatorError."""
     with reporting(directory):
-        missing = {name: data for name, data in files.items() if not (directory / name).exists()}
+        missing = {
+            name: data for name, data in files.items() if not on_disk.exists(directory / name)
+        }
         add(directory, missing)
         changed = [directory / name for name in missing]
         for name, data in files.items():

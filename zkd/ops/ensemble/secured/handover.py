@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from zkd.base import syscalls
+from zkd.base import on_disk, syscalls
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import ROOT
@@ -62,7 +62,7 @@ def set_access(path: Path, mode: int, user: int = -1, group: int = -1) -> None:
 
 def make_directory(path: Path, owner: pwd.struct_passwd | None = None) -> None:
     """Create a private directory, for `owner` if given. Missing parents let every user pass."""
-    for missing in reversed([parent for parent in path.parents if not parent.exists()]):
+    for missing in reversed([parent for parent in path.parents if not on_disk.exists(parent)]):
         with pinned(missing.parent) as same:
             (same / missing.name).mkdir()
         set_access(missing, 0o755)

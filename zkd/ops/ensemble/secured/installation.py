@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd import config as configuration
+from zkd.base import on_disk
 from zkd.base.addresses import is_loopback
 from zkd.base.errors import OperatorError
 from zkd.base.installation import shipped
@@ -315,7 +316,7 @@ _ERROR_LINES: Final = 5
 
 def has_systemd() -> bool:
     """Whether this process can manage services; the test is that of sd_booted(3)."""
-    return os.geteuid() == ROOT and Path("/run/systemd/system").is_dir()
+    return os.geteuid() == ROOT and on_disk.is_dir(Path("/run/systemd/system"))
 
 
 def service_user(*, create: bool) -> pwd.struct_passwd | None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import digest, users
 from zkd.base.system import textfiles
@@ -60,7 +61,7 @@ def read(source: Path) -> MemberFiles:
     """Read and check a member's directory. Raises OperatorError."""
     needed = (names.CONFIG, names.MYID, *_FOR_THE_SERVER, *_FOR_THE_OPERATOR)
     with reporting(source):
-        if missing := [name for name in needed if not (source / name).is_file()]:
+        if missing := [name for name in needed if not on_disk.is_file(source / name)]:
             raise OperatorError(
                 f"this is not a member's directory: it contains no {missing[0]}",
                 str(source),
@@ -157,7 +158,7 @@ def _refuse_invalid(path: Path, data: bytes) -> None:
 def stored_id(member: MemberFiles) -> str | None:
     """The text of myid in the member's dataDir, if there is such a file."""
     path = member.data_dir / names.MYID
-    return read_text(path).strip() if path.exists() else None
+    return read_text(path).strip() if on_disk.exists(path) else None
 
 
 def is_installed(member: MemberFiles) -> bool:
@@ -165,7 +166,7 @@ def is_installed(member: MemberFiles) -> bool:
     if stored_id(member) not in (None, str(member.id)):
         return False
     key = member.config_dir / names.SESSION_KEY
-    if not (key.exists() and member.config.exists()):
+    if not (on_disk.exists(key) and on_disk.exists(member.config)):
         return False
     named = texts.values(read_text(member.config)).get("session.key") == str(key)
     return named and key.read_bytes() == member.files[names.SESSION_KEY]
@@ -179,16 +180,16 @@ def put(
     `user` is the server's user, if that is not the present user. An update keeps the installed
     profile and zoo.cfg. With `replace_settings`, it keeps only the members of that zoo.cfg.
     """
-    if not member.config_dir.exists():
+    if not on_disk.exists(member.config_dir):
         make_directory(member.config_dir)
         if user is not None:
             set_access(member.config_dir, 0o750, group=user.pw_gid)
     for name in (*_FOR_THE_SERVER, *member.shared, *_FOR_THE_OPERATOR, names.CONFIG):
         path, data = member.config_dir / name, member.files[name]
         group = -1 if user is None or name in _FOR_THE_OPERATOR else user.pw_gid
-        if path.exists() and path.read_bytes() == data:
+        if on_disk.exists(path) and path.read_bytes() == data:
             _restrict(path, group)
-        elif is_update and path.exists() and name in (names.CONFIG, names.PROFILE):
+        elif is_update and on_disk.exists(path) and name in (names.CONFIG, names.PROFILE):
             if _settings(path.read_bytes()) == _settings(data):
                 continue
             if replace_settings and name == names.CONFIG:
@@ -229,7 +230,11 @@ def _settings(data: bytes) -> dict[str, str]:
 def _replace(path: Path, data: bytes, group: int) -> Iterator[str]:
     """Write a file in one step, because a running server may read it, and keep the old one."""
     numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
-    old = next(entry for entry in numbered if not os.path.lexists(entry)) if path.exists() else None
+    old = (
+        next(entry for entry in numbered if not os.path.lexists(entry))
+        if on_disk.exists(path)
+        else None
+    )
     with replacing(path, sync="content and name", mode=0o600) as file:
         _restrict(Path(file.name), group)
         file.write(data)

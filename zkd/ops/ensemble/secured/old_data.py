@@ -8,6 +8,7 @@ from pathlib import Path
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import TxnHeader
@@ -35,7 +36,7 @@ def refuse_used(member: MemberFiles) -> None:
     if what := _use_of(member.data_dir, member.log_dir):
         mend = "nothing was changed; --empty moves the data aside and starts the member empty"
         raise OperatorError(what, str(member.data_dir), mend, code="data_exists")
-    present = texts.values(read_text(member.config)) if member.config.exists() else {}
+    present = texts.values(read_text(member.config)) if on_disk.exists(member.config) else {}
     if "dataDir" in present:
         data_dir = Path(present["dataDir"])
         if _use_of(data_dir, Path(present.get("dataLogDir", data_dir))):
@@ -53,7 +54,7 @@ def refuse_unrelated(member: MemberFiles) -> None:
     if has_data(member) or stored_id(member) is not None:
         return
     for directory in own:
-        if directory.is_dir() and directory.stat().st_uid == os.geteuid():
+        if on_disk.is_dir(directory) and directory.stat().st_uid == os.geteuid():
             for path in directory.iterdir():
                 if path.name != "lost+found" and path not in own:
                     what = f"the server's user would become the owner of {path.name}"
@@ -66,7 +67,7 @@ def _use_of(data_dir: Path, log_dir: Path) -> str:
     no data, or only that of a standalone server without znodes."""
     if not (any(data_in(data_dir)) or any(data_in(log_dir))):
         return ""
-    if (data_dir / MEMBERS_NAME).exists():
+    if on_disk.exists(data_dir / MEMBERS_NAME):
         return "this directory contains data from another member or another ensemble"
     is_unused = _is_unused(data_dir, log_dir)
     return "" if is_unused else "this directory contains data that may be in use"

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from tornado.web import HTTPError, stream_request_body
 
+from zkd.base import on_disk
 from zkd.base.jute.codec import wrap_long
 from zkd.ops.client.explanation import operation_needing
 from zkd.server.admin.console.call import Call
@@ -65,7 +66,11 @@ TYPES: Final = {
 def read_file(name: str) -> tuple[bytes, str] | None:
     """The content and the type of a file below STATIC; None if there is no such file."""
     for path in STATIC.rglob("*"):  # so that the name from the request never becomes a path
-        if path.relative_to(STATIC).as_posix() == name and path.suffix in TYPES and path.is_file():
+        if (
+            path.relative_to(STATIC).as_posix() == name
+            and path.suffix in TYPES
+            and on_disk.is_file(path)
+        ):
             return path.read_bytes(), TYPES[path.suffix]
     return None
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
+from zkd.base import on_disk
 from zkd.base.bus.places import trusted_place
 from zkd.config.derived import listen_backlog
 from zkd.server.child import Child
@@ -110,7 +111,7 @@ class Listener:
     async def _listen_for_trusted(self) -> None:
         """Listen on the Unix socket for trusted clients, and re-create it whenever it vanishes."""
         place = trusted_place(self._child.runtime_dir, self._child.name)
-        if self._trusted is None or not Path(place).exists():
+        if self._trusted is None or not on_disk.exists(Path(place)):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
                 before, self._trusted = self._trusted, None
                 if before is not None:
