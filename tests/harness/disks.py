@@ -33,6 +33,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
+from zkd.base import syscalls
+
 _LOOP_CTL_GET_FREE = 0x4C82
 _LOOP_CONFIGURE = 0x4C0A
 _LOOP_CONFIG = struct.Struct("=I56xI240x")
@@ -90,7 +92,7 @@ class Disk:
             cwd="/",
         )
         try:
-            self._image = os.memfd_create("zkd-test-disk")
+            self._image = syscalls.memory_file("zkd-test-disk")
             os.ftruncate(self._image, self.mib << 20)
             layout = ("-b", "4096", "-m", "0", "-i", "16384", "-J", "size=4")
             _run("mkfs.ext4", "-q", *layout, "-d", str(self.directory), _path_of(self._image))
@@ -227,7 +229,7 @@ def _path_of(descriptor: int) -> str:
 
 
 def _copy_of(image: int) -> int:
-    copy = os.memfd_create("zkd-test-disk")
+    copy = syscalls.memory_file("zkd-test-disk")
     _run("cp", "--sparse=always", _path_of(image), _path_of(copy))
     return copy
 

@@ -49,7 +49,7 @@ def pytest_addoption(parser): parser.addoption("--tier")
 def pytest_ignore_collect(collection_path, config):
     return config.option.tier not in collection_path.relative_to(config.rootpath).parts
 """,
-    "zab/code.py": "EPOCH = 1\n",
+    "zab/epoch.py": "EPOCH = 1\n",
     "zab/test_vote.py": HEAD + "def test_vote(): is_first('vote')\n",
     "zab/test_sync.py": HEAD + "def test_sync(): is_first('sync')\n",
     "web/test_page.py": HEAD + "def test_page(): is_first('page')\n",
@@ -136,7 +136,7 @@ def test_a_mend_reruns_ci_and_what_it_can_affect(checkout):
     assert checkout.verdict == "PASSED"
     assert "Mend a page" in checkout.report
     assert "Mend a test" in checkout.report
-    checkout.git("mv", "zab/code.py", "code.py")
+    checkout.git("mv", "zab/epoch.py", "epoch.py")
     checkout.commit("Move the code away", {})
     assert checkout.release() == ["ci", "sync", "vote"]
     checkout.commit("Set the version", {"zkd/__init__.py": ""})
@@ -218,10 +218,10 @@ def test_a_suite_that_cannot_be_collected_has_not_passed(checkout):
 
 
 def test_nothing_is_recorded_for_files_that_differ_from_the_commit(checkout):
-    edit = "def test_edit(): Path('zab/code.py').write_text('EPOCH = 2')"
+    edit = "def test_edit(): Path('zab/epoch.py').write_text('EPOCH = 2')"
     checkout.commit("Add a test", {"zab/test_sync.py": HEAD + edit})
     checkout.release(status=2)
-    assert "zab/code.py" in checkout.output
+    assert "zab/epoch.py" in checkout.output
     assert checkout.verdict == "INCOMPLETE"
     assert not (checkout.out / "zab/attempts.jsonl").exists()
     assert checkout.release(status=2) == []

@@ -92,6 +92,11 @@ def test_an_entry_means_the_addresses_of_its_range(address: str, acl_id: str, ma
     assert PROVIDER.matches(address, acl_id) is match
 
 
+def spelled(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str:
+    """Unlike `exploded`, write a mapped IPv4 address without dots, as Apache ZooKeeper requires."""
+    return str(address) if address.version == 4 else address.packed.hex(":", 2)
+
+
 @given(st.ip_addresses(), st.ip_addresses(), st.integers(0, 128))
 def test_ranges_agree_with_the_standard_library(
     address: ipaddress.IPv4Address | ipaddress.IPv6Address,
@@ -100,7 +105,7 @@ def test_ranges_agree_with_the_standard_library(
 ) -> None:
     bits = min(bits, network.max_prefixlen)
     expected = address in ipaddress.ip_network(f"{network}/{bits}", strict=False)
-    assert PROVIDER.matches(address.exploded, f"{network.exploded}/{bits}") is expected
+    assert PROVIDER.matches(spelled(address), f"{spelled(network)}/{bits}") is expected
 
 
 @given(st.text(alphabet="0123456789abcdef:./+- ", max_size=45))

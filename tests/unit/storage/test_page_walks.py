@@ -11,6 +11,7 @@ from pathlib import Path
 import apsw
 import pytest
 
+from zkd.base import syscalls
 from zkd.storage import treefile
 from zkd.storage.treefile import btree
 from zkd.storage.treefile.page_format import cell_end, cell_pointer, is_leaf, short_at
@@ -51,7 +52,7 @@ def database(script=TABLE, rows=(), page=PAGE):
 
 def walk(content, *roots, wipes=False, progress=lambda *_: None):
     """Return the rows of some b-trees, and the file's content after the walk."""
-    with open(os.memfd_create("pages"), "r+b", buffering=0) as file:
+    with open(syscalls.memory_file("pages"), "r+b", buffering=0) as file:
         file.write(content)
         pages, rows = btree.PageFile(file.fileno(), wipes, progress), Rows()
         for root in roots:

@@ -115,11 +115,11 @@ def test_a_storm_is_joined_whichever_process_writes_first() -> None:
 
 
 def test_the_entries_of_a_long_storm_are_not_in_memory_at_once(tmp_path: Path) -> None:
-    content = b"".join(lines_of(*((n * 1000, "loop.stalled", {"ms": 1}) for n in range(3000))))
-    (tmp_path / FILE_NAME).write_bytes(content)
+    content = b"".join(lines_of(*((n * 1000, "loop.stalled", {"ms": 1}) for n in range(9000))))
+    (tmp_path / FILE_NAME).write_bytes(content)  # several times the 128 KiB of a file's buffer
     tracemalloc.start()
     try:
-        assert sum(one.count for one in read_events(tmp_path)) == 3000
+        assert sum(one.count for one in read_events(tmp_path)) == 9000
         assert tracemalloc.get_traced_memory()[1] < len(content) / 4
     finally:
         tracemalloc.stop()
