@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -17,7 +18,7 @@ import apsw
 import pytest
 
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.process_tree import pss_bytes, title
+from tests.harness.process_tree import title
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import quickest, until
 from zkd import testing
@@ -120,15 +121,19 @@ def stopped_s(server: testing.Server) -> float:
     return time.monotonic() - began
 
 
+@pytest.mark.unforked
 def test_a_small_server_takes_less_than_100_mib() -> None:
     """The proportional share of all its processes, which share what the supervisor loaded.
-    With the admin server, as it comes."""
+    With the admin server, as it comes. Mapped files do not count: their share depends on which
+    other servers are running, and the kernel can reclaim them."""
     with testing.server(ON, frontends="1") as server, connected(server) as client:
         port = port_of(server)
         until(lambda: ask(port, "/readyz").status == 200)
         for i in range(200):
             client.create(f"/n{i}", b"x" * 100)
-        assert pss_bytes(server.pids().values()) < 100 << 20
+        maps = [Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in server.pids().values()]
+        shares_kib = re.findall(r"Pss_(?:Anon|Shmem): +(\d+)", "".join(maps))
+        assert 0 < sum(map(int, shares_kib)) < 100 << 10
 
 
 def test_no_process_outlives_the_supervisor(server: testing.Server) -> None:
