@@ -21,7 +21,7 @@ from tests.harness.admin import ON, ask, port_of
 from tests.harness.process_tree import title
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import quickest, until
-from zkd import testing
+from zkd import COMPILED, testing
 from zkd.config import load
 from zkd.storage.repair.check import check
 
@@ -133,7 +133,8 @@ def test_a_small_server_takes_less_than_100_mib() -> None:
             client.create(f"/n{i}", b"x" * 100)
         maps = [Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in server.pids().values()]
         shares_kib = re.findall(r"Pss_(?:Anon|Shmem): +(\d+)", "".join(maps))
-        assert 0 < sum(map(int, shares_kib)) < 100 << 10
+        bytecode_mib = 0 if COMPILED else 4  # the compiled modules are a mapped file
+        assert 0 < sum(map(int, shares_kib)) < (100 + bytecode_mib) << 10
 
 
 def test_no_process_outlives_the_supervisor(server: testing.Server) -> None:
