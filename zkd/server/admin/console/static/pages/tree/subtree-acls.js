@@ -92,7 +92,7 @@ export function SubtreeAclEditor({ path, me, onDone, onClose }) {
   async function change() {
     try {
       setChanged(0);
-      for (let step = plan; !step.complete && !work.signal.aborted; ) {
+      for (let step = plan; !step.complete && !work.signal.aborted;) {
         step = await send("POST", "subtree/acl", { path }, { ...edit, plan: step.plan, force: locksOut }, PATIENCE_MS);
         const more = step.changed;
         setChanged((last) => last + more);

@@ -129,7 +129,7 @@ function Delete({ path, onDone, onDeleted, onClose }) {
 
   async function remove() {
     try {
-      for (let complete = false; !complete; ) {
+      for (let complete = false; !complete;) {
         if (work.signal.aborted) return;
         const step = await send("DELETE", "subtree", { path, zxid: plan.zxid });
         setDeleted((last) => last + step.deleted);
