@@ -33,8 +33,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
-from zkd.base import syscalls
-
 _LOOP_CTL_GET_FREE = 0x4C82
 _LOOP_CONFIGURE = 0x4C0A
 _LOOP_CONFIG = struct.Struct("=I56xI240x")
@@ -62,6 +60,12 @@ def missing() -> str | None:
     except OSError as error:
         return f"no ext4 on a loop device here: {error}"
     return None
+
+
+def _new_image() -> int:
+    from zkd.base.syscalls import memory_file  # the keeper runs this file without zkd on its path
+
+    return memory_file("zkd-test-disk")
 
 
 class Disk:
@@ -92,7 +96,7 @@ class Disk:
             cwd="/",
         )
         try:
-            self._image = syscalls.memory_file("zkd-test-disk")
+            self._image = _new_image()
             os.ftruncate(self._image, self.mib << 20)
             layout = ("-b", "4096", "-m", "0", "-i", "16384", "-J", "size=4")
             _run("mkfs.ext4", "-q", *layout, "-d", str(self.directory), _path_of(self._image))
@@ -229,7 +233,7 @@ def _path_of(descriptor: int) -> str:
 
 
 def _copy_of(image: int) -> int:
-    copy = syscalls.memory_file("zkd-test-disk")
+    copy = _new_image()
     _run("cp", "--sparse=always", _path_of(image), _path_of(copy))
     return copy
 
