@@ -146,7 +146,11 @@ def restart_peer(group: Group, node: Node) -> None:
 
 def plain_election(group: Group) -> None:
     leader, dice = group.leader(), group.random
-    if leader is None or not is_quorum(leader.members, set(group.nodes) - {leader.sid}):
+    if leader is None:
+        return
+    # The server with the best log may have an outdated list in its files, and needs its majority.
+    others = set(group.nodes) - {leader.sid}
+    if not all(is_quorum(node.members, others) for node in group.nodes.values()):
         return
     if leader.peer.role.retires:  # members cannot find a leader that their list does not name
         return
