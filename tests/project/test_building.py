@@ -239,7 +239,8 @@ class Checkout:
         self.root, self.hold, self.source = root, root / "hold", root / "zkd" / "late.py"
         for folder in ("zkd/base", ".venv/bin"):
             (root / folder).mkdir(parents=True)
-        for name in ("Makefile", "zkd/__init__.py", "zkd/base/installation.py"):
+        modules = ("zkd/__init__.py", "zkd/base/installation.py", "zkd/base/on_disk.py")
+        for name in ("Makefile", *modules):
             shutil.copy(ROOT / name, root / name)
         program = (ROOT / "hatch_build.py").read_text()
         (root / "hatch_build.py").write_text(program.replace("if __name__ ==", FAKE_COMPILER))
