@@ -146,8 +146,8 @@ announce:
 	@! $(call outdated,$(VENV)/.dev,pyproject.toml constraints.txt) || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
 	@[ "$$ZKD_COMPILE" = 0 ] || [ -z "$(COMPILE_ONCE)" ] || ! $(UNCOMPILED) || \
-	    echo "- compiles the modules that serve requests: about 3 minutes"
-	@echo "- runs the tests: about 12 minutes (make quick: 3 minutes)"
+	    echo "- compiles the modules that serve requests: 3 to 6 minutes"
+	@echo "- runs the tests: 10 to 22 minutes (make quick: 3 minutes)"
 
 system:
 	./.ci/system-packages $(SYSTEM_PACKAGES)
