@@ -24,6 +24,7 @@ from tests.integration.backups.incidents import (
 )
 from tests.integration.backups.undoing import interrupted_after, report_of
 from tests.integration.conftest import RunZkd
+from zkd.ops.restore.finding import LISTED
 from zkd.tree.paths import is_below
 
 WAYS = ("by", "list", "plain")
@@ -70,10 +71,15 @@ class Operator:
         names, listed = [action["action"] for action in own], sum(map(self._own_changes, own))
         sessions = [zxids for zxids in attempts.values() if len(zxids) == 1]
         if incident.seconds >= BRISK_S or (incident.is_loop and incident.is_several_actions):
-            sessions = list(attempts.values()) if listed < changes else []
+            # A write can be listed alone and as a part of its loop, and is then counted twice.
+            seen = [author["session"] for action in own for author in action["authors"]]
+            is_whole = listed >= changes and len(set(seen)) == len(seen)
+            sessions = [] if is_whole else list(attempts.values())
         elif incident.is_loop and changes > 1:
             assert changes in map(self._own_changes, own), "the loop is not listed as one action"
             sessions = []
+        elif listed < changes and len(plan["actions"]) >= LISTED:
+            sessions = list(attempts.values())
         return ["--action", ",".join(names + [f"{z[0]:#x}..{z[-1]:#x}" for z in sessions])]
 
     def _own_changes(self, action: Report) -> int:
