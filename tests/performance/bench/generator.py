@@ -96,8 +96,9 @@ class Result:
     pids were given.
 
     The `load` is the run with its unmeasured start, but without set-up and clean-up.
-    `deferred_cpu_s` is the CPU time that the server used after the load. `thread_cpu_s` is that of
-    its busiest thread in the load and afterwards, and `compilers_cpu_s` that of a JVM's compilers.
+    `deferred_cpu_s` is the CPU time that the server used after the load. `thread_cpu_s` is the
+    time of its busiest thread in the load and afterwards, and `compilers_cpu_s` is the time of a
+    JVM's compilers.
     `snapshots` counts those that members of Apache ZooKeeper took in that time; rounds.py adds it.
 
     Only an open loop has `reads`, `writes` and the generator's own `delays`. Each has the keys

@@ -3,7 +3,7 @@
 The base has the Debian release and the Python version that the Containerfile names, from
 debootstrap and conda-forge, so no registry is needed; ZKD_DEBIAN names a folder that keeps it for
 the next time. A container is the image's files, read-only, in namespaces of its own, as the image's
-user and without capabilities. It has no control group and no seccomp filter.
+user and without capabilities. It has no cgroup and no seccomp filter.
 """
 
 from __future__ import annotations
