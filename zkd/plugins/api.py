@@ -49,6 +49,7 @@ __all__ = [
     "AuthExchange",
     "AuthFailed",
     "AuthProvider",
+    "Author",
     "Change",
     "ChangeKind",
     "Commit",
@@ -422,6 +423,20 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
+class Author:
+    """The client that has sent a transaction, as `zkd history` shows it.
+
+    - `identity`: `SCHEME:USER` of each login, separated by commas, or "" without a login.
+    - `address`: the client's HOST:PORT.
+    - `server`: the ID of the member to which the client was connected, or 0 on a standalone server.
+    """
+
+    identity: str
+    address: str
+    server: int
+
+
+@dataclass(frozen=True, slots=True)
 class Commit:
     """A committed transaction.
 
@@ -432,6 +447,8 @@ class Commit:
       the transaction lists the ephemeral znodes of the session, they appear as `delete` before
       `close_session`.
     - `body`: the raw log entry (TxnHeader, record, digest).
+    - `author`: the client, for an observer with `once_per_ensemble`. It is None for other
+      observers, for a transaction of the server itself, and if the history lacks the client.
     """
 
     zxid: int
@@ -441,6 +458,7 @@ class Commit:
     type: int
     changes: tuple[Change, ...]
     body: bytes
+    author: Author | None = None
 
 
 class _MayRead(Protocol):
@@ -514,8 +532,13 @@ class CommitObserver(ABC):
     """The name of the stored position (cursor). May contain letters, digits, `-` and `_`."""
 
     from_oldest: bool = False
-    """Whether an observer without a cursor starts at the oldest logged transaction, not the
-    next.
+    """Whether an observer without a cursor starts at the oldest transaction that the server still
+    has. Otherwise it starts at the zxid at which the server started.
+    """
+
+    once_per_ensemble: bool = False
+    """Whether one member at a time runs the observer, with a position that all members share.
+    Otherwise every member runs it, with its own position.
     """
 
     @abstractmethod
