@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,7 +17,7 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.ports.listener import STOP_LIMIT_S
+from zkd.server.frontend.ports.listener import CHECK_EVERY_S, STOP_LIMIT_S
 from zkd.server.frontend.ports.tls import ClientNames, TlsPort, TlsTransport
 
 Begin = Callable[..., InOneProcess]
@@ -45,6 +46,21 @@ def test_the_end_does_not_wait_for_long(front: InOneProcess) -> None:
     front.loop.run_forever()
     assert client.state == states.CLOSED
     assert front.loop.time() - began >= STOP_LIMIT_S
+
+
+@pytest.mark.parametrize("is_check_due", [False, True])
+def test_a_closed_listener_does_not_open_its_unix_socket_again(
+    front: InOneProcess, tmp_path: Path, is_check_due: bool
+) -> None:
+    [place] = tmp_path.glob("*.trusted")
+    if is_check_due:
+        time.sleep(CHECK_EVERY_S)
+        front.turn()  # the timer creates the check's task, which has not run yet
+    front.frontend.listener.close()
+    assert not place.exists()
+    front.loop.run_until_complete(asyncio.sleep(0 if is_check_due else CHECK_EVERY_S))
+    front.iterate()
+    assert not place.exists()
 
 
 @pytest.fixture(name="port")

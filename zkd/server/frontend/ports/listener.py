@@ -65,6 +65,8 @@ class Listener:
         self._servers: dict[socket.socket, asyncio.AbstractServer] = {}
         self._changing = asyncio.Lock()
         self._trusted: asyncio.AbstractServer | None = None
+        self._next_check: asyncio.TimerHandle | None = None
+        self._is_closed = False
 
     def begin(self, *, ready: bool = True) -> None:
         """Start accepting connections if not yet begun. With `ready`, notify the supervisor."""
@@ -110,6 +112,8 @@ class Listener:
 
     async def _listen_for_trusted(self) -> None:
         """Listen on the Unix socket for trusted clients, and re-create it whenever it vanishes."""
+        if self._is_closed:
+            return
         place = trusted_place(self._child.runtime_dir, self._child.name)
         if self._trusted is None or not on_disk.exists(Path(place)):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
@@ -119,11 +123,15 @@ class Listener:
                 protocol = partial(self._acceptor.protocol, trusted=True)
                 self._trusted = await self._loop.create_unix_server(protocol, place)
         if not self._child.stopping:
-            self._loop.call_later(
+            self._next_check = self._loop.call_later(
                 CHECK_EVERY_S, lambda: self._tasks.start(self._listen_for_trusted())
             )
 
     def close(self) -> None:
+        """Stop accepting connections, also on the Unix socket."""
+        self._is_closed = True
+        if self._next_check is not None:
+            self._next_check.cancel()
         for server in self._servers.values():
             server.close()
         self._servers.clear()
