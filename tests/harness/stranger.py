@@ -31,7 +31,7 @@ from tests.harness.plants import Login, Session
 from tests.harness.process_tree import descendants
 from zkd.config import load
 from zkd.plugins import loader
-from zkd.server.admin.observers import pages_of
+from zkd.server.admin.observers.runner import pages_of
 from zkd.server.admin.web.commands import AdminCommand
 from zkd.server.admin.web.handlers import Route
 from zkd.server.admin.web.routes import routes

@@ -113,6 +113,8 @@ class Child:
     """Whether this process was restarted after the server had begun serving."""
     server_started: float = 0.0
     """The Unix time at which the supervisor started."""
+    started_zxid: int | None = None
+    """The end of the log when the server started; None until storage knows."""
     hung_plugins: tuple[str, ...] = ()
     """The plugins to skip, because earlier launches of this process hung while loading them."""
     deaths: int = 0
@@ -249,6 +251,7 @@ class Child:
                 if self.on_launches is not None:
                     self.on_launches(self.launches)
             self.progress = message.get("progress", self.progress)
+            self.started_zxid = message.get("started_zxid", self.started_zxid)
             self.failing = message.get("failing", self.failing)
             self.reload_refused = message.get("reload_refused", self.reload_refused)
             if message.get("stop"):

@@ -22,7 +22,7 @@ from tests.harness.stranger import listening_ports
 from tests.harness.waiting import quickest, until
 from tests.harness.words import complete
 from zkd.server.admin.metrics import Starts
-from zkd.server.admin.observers import BATCH_BYTES, LogPurged, ObservedLog
+from zkd.server.admin.observers.feed import BATCH_BYTES, BY_SNAPSHOT, PURGED, Gap, ObservedLog
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.telemetry.status.health import lag
@@ -286,15 +286,15 @@ def test_purged_rows_are_told_as_such(tmp_path: Path) -> None:
     log = ObservedLog(tmp_path)
     assert [zxid for zxid, _ in log.read(0, 3)] == [1, 2, 3]
     writer.purge(4, 10)
-    with pytest.raises(LogPurged) as purged:
-        log.read(2, 3)
-    assert (purged.value.upto, purged.value.by_snapshot) == (4, False)
-    assert [zxid for zxid, _ in log.read(4, 10)] == [5, 6, 7]
+    with pytest.raises(Gap) as purged:
+        log.read(2)
+    assert (purged.value.upto, purged.value.reason) == (4, PURGED)
+    assert [zxid for zxid, _ in log.read(4)] == [5, 6, 7]
     assert log.history() == writer.meta.id.hex()
     writer.replace(2, 20, None)
-    with pytest.raises(LogPurged) as purged:
-        log.read(7, 3)
-    assert (purged.value.upto, purged.value.by_snapshot) == (20, True)
+    with pytest.raises(Gap) as purged:
+        log.read(7)
+    assert (purged.value.upto, purged.value.reason) == (20, BY_SNAPSHOT)
     writer.close()
 
 
@@ -305,7 +305,7 @@ def test_observers_read_few_large_transactions_at_a_time(tmp_path: Path) -> None
     log = ObservedLog(tmp_path)
     tracemalloc.start()
     found: list[int] = []
-    while rows := log.read(found[-1] if found else 0, 1000):
+    while rows := log.read(found[-1] if found else 0):
         assert len(rows) <= 2
         found += [zxid for zxid, _ in rows]
     peak = tracemalloc.get_traced_memory()[1]

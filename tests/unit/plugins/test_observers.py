@@ -11,14 +11,18 @@ import pytest
 
 from tests.harness.errors import raises
 from tests.harness.waiting import until
+from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.observers import CursorFile, LogCursor, LogPurged, ObserverRunner, RowsDamaged
+from zkd.server.admin.observers.cursor import CursorFile, LogCursor
+from zkd.server.admin.observers.delivery import Surroundings
+from zkd.server.admin.observers.feed import BY_SNAPSHOT, LOG_DAMAGED, PURGED, Gap
+from zkd.server.admin.observers.runner import ObserverRunner
 
 DEADLINE_S = 20.0
-MODULE = "zkd.server.admin.observers"
+MODULE = "zkd.server.admin.observers.delivery"
 
 
 class Log:
@@ -29,13 +33,13 @@ class Log:
         self.purged = 0
         self.fail: Exception | None = None
 
-    def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
+    def read(self, after: int, upto: int) -> list[tuple[int, bytes]]:
         fail, self.fail = self.fail, None
         if fail is not None:
             raise fail
         if after < self.purged:
-            raise LogPurged(self.purged)
-        return [(zxid, b"%d" % zxid) for zxid in self.zxids if zxid > after][:limit]
+            raise Gap(self.purged, PURGED)
+        return [(zxid, b"%d" % zxid) for zxid in self.zxids if after < zxid <= upto][:7]
 
 
 def decode(zxid: int, body: bytes) -> Commit:
@@ -84,10 +88,14 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
             Loaded(Provenance(f"observer.{observer.name}", "acme", "1"), observer)
             for observer in observers
         ]
-        options = {"faults": PluginFaults(), **options}
-        runner = ObserverRunner(loaded, log.read, tmp_path / "cursors", **options)
+        faults, history = options.get("faults") or PluginFaults(), options.get("history", "")
+        surroundings = Surroundings(
+            faults, tmp_path / "cursors", history, log.read, lambda: log.read, list, None
+        )
+        runner = ObserverRunner(loaded, surroundings)
         runners.append(runner)
         runner.start(upto)
+        runner.committed(upto)
         return runner
 
     yield start
@@ -99,8 +107,7 @@ def cursor(tmp_path: Path, name: str = "recorder") -> LogCursor | None:
     return CursorFile(tmp_path / "cursors", name).load()
 
 
-def test_all_commits_come_in_order_in_batches(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(f"{MODULE}.BATCH_MAX", 7)
+def test_all_commits_come_in_order_in_batches(run: Run) -> None:
     observer = Recorder()
     runner = run(Log(*range(1, 101)), observer)
     runner.committed(60)
@@ -233,16 +240,58 @@ def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> No
     until(lambda: observer.seen == [7, 8])
     assert [gap[:2] for gap in observer.gaps] == [(0, 2), (2, 4), (4, 6)]
     [record] = caplog.records
-    assert (record.levelname, "log.retain" in record.message) == ("ERROR", True)
+    assert (record.levelname, "history.retain" in record.message) == ("ERROR", True)
     log.purged = 10
     runner.committed(11)
     until(lambda: observer.seen == [7, 8, 11])
     assert len(caplog.records) == 2, "it had caught up in between"
 
 
+def test_a_gap_is_reported_until_the_observer_has_taken_it(run: Run, tmp_path: Path) -> None:
+    class Unreachable(Recorder):
+        def on_gap(self, after_zxid: int, upto_zxid: int, reason: str) -> None:
+            super().on_gap(after_zxid, upto_zxid, reason)
+            raise ConnectionError
+
+    run(Log(1, 2, 3), Recorder(), history="a").committed(3)
+    until(lambda: cursor(tmp_path) == LogCursor(3, "a"))
+    failing = Unreachable()
+    runner = run(Log(1, 2), failing, upto=2, history="b")
+    until(lambda: len(failing.gaps) > 2)
+    runner.stop(DEADLINE_S)
+    assert failing.seen == []
+    again = Recorder()
+    run(Log(1, 2), again, upto=2, history="b")
+    until(lambda: again.seen == [1, 2])
+    assert again.gaps == failing.gaps[:1]
+
+
+def test_an_epoch_without_transactions_does_not_stop_the_delivery(run: Run) -> None:
+    log, observer = Log(1), Recorder()
+    runner = run(log, observer, upto=1 << 32)
+    until(lambda: observer.seen == [1])
+    log.zxids.append(1 << 32 | 1)
+    runner.committed(1 << 32 | 1)
+    until(lambda: observer.seen == log.zxids)
+
+
+def test_a_recovery_is_a_gap_for_the_position_of_an_ensemble(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The position is in the tree, so it has gone back with the tree. The observer's store has
+    changes that the ensemble has lost."""
+    monkeypatch.setattr(f"{MODULE}.GATHER_S", 0)
+    elected, recovered = 2 << 32 | 1, (EPOCH_JUMP + 3) << 32 | 1
+    observer = Recorder()
+    observer.once_per_ensemble = True
+    run(Log(1, elected, recovered), observer, upto=recovered)
+    until(lambda: observer.seen == [1, elected, recovered])
+    assert observer.gaps == [(elected, recovered - 1, "the server's history was replaced")]
+
+
 def test_damage_is_a_gap(run: Run) -> None:
     log, observer = Log(7), Recorder()
-    log.fail = RowsDamaged(6)
+    log.fail = Gap(6, LOG_DAMAGED)
     run(log, observer, upto=7)
     until(lambda: observer.seen == [7])
     assert [(*span, "damaged" in why) for *span, why in observer.gaps] == [(0, 6, True)]
@@ -250,7 +299,7 @@ def test_damage_is_a_gap(run: Run) -> None:
 
 def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:
     log, observer = Log(7), Recorder()
-    log.fail = LogPurged(6, by_snapshot=True)
+    log.fail = Gap(6, BY_SNAPSHOT)
     run(log, observer, upto=7)
     until(lambda: observer.seen == [7])
     assert [(*span, "snapshot" in why) for *span, why in observer.gaps] == [(0, 6, True)]

@@ -16,7 +16,7 @@ from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import Caller, Callers
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.timeline import KEYS_MAX
-from zkd.tree.paths import ROOT, is_below
+from zkd.tree.paths import OBSERVERS, ROOT, is_below
 
 PAUSE_MS: Final = 10_000
 """A session's deletions belong to one recursive delete if they are at most this far apart."""
@@ -120,6 +120,8 @@ class ChangeFinder:
             if change.type == Op.ERROR:
                 return []
             wanted = path == self._path or (self._recursive and is_below(path, self._path))
+            if self._path == ROOT and is_below(path, OBSERVERS):
+                continue  # a position follows every write
             if wanted and change.type in ZNODE_WRITES:
                 expired = header.type == Op.CLOSE_SESSION and not header.cxid
                 caller = None if expired else callers.find(header.session, header.zxid)

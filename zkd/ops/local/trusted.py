@@ -57,8 +57,8 @@ class TrustedSession:
         try:
             self._send(ConnectRequest(0, 0, timeout_ms, *resumed, False).encode())
             response = ConnectResponse.from_bytes(self._frame())
-            self.id, self._timeout_ms = response.sessionId, response.timeOut
-            if self._timeout_ms <= 0:
+            self.id, self.timeout_ms = response.sessionId, response.timeOut
+            if self.timeout_ms <= 0:
                 raise SessionRefused("the ensemble has refused the session", "this server", mend)
         except OperatorError:
             self.close()
@@ -73,7 +73,7 @@ class TrustedSession:
 
         def ping() -> None:
             with suppress(OperatorError):
-                while not self._ended.wait(self._timeout_ms / 1000 / PINGS_EACH_TIMEOUT):
+                while not self._ended.wait(self.timeout_ms / 1000 / PINGS_EACH_TIMEOUT):
                     self._send(int_(PING_XID) + int_(Op.PING))
 
         threading.Thread(target=ping, daemon=True).start()

@@ -64,7 +64,7 @@ from zkd.storage.treefile.named import NamedRow, node_at
 from zkd.storage.treefile.reader import RowSource
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import ephemeral, rewrite
-from zkd.tree.paths import CONFIG, ROOT, is_below, parent_and_name
+from zkd.tree.paths import CONFIG, OBSERVERS, ROOT, is_below, parent_and_name
 from zkd.tree.quota import is_usage
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, CZXID, MZXID, VERSION, num_children, owner
@@ -476,8 +476,8 @@ def _existing(
 
 
 def _is_servers(path: str) -> bool:
-    """Whether the servers keep a znode's data: the membership, or the usage of a quota."""
-    return path == CONFIG or is_usage(path)
+    """Whether the servers keep a znode's data: the membership, a quota's usage, or a position."""
+    return path == CONFIG or is_usage(path) or is_below(path, OBSERVERS)
 
 
 def _not_left_over(first: Plan, began: int) -> Leaves:

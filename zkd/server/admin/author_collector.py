@@ -67,6 +67,15 @@ class AuthorCollector:
             is_woken = self._woken.wait(EVERY_S)
             self._woken.clear()
 
+    def may_learn(self, needed: int) -> bool:
+        """Whether a member that answers has callers up to this zxid that are not copied yet."""
+        config = self._config
+        if config.standalone or not config.history_retain:
+            return False
+        copied = {**self._recorder.callers.reached, **self._progress.ahead}
+        answering = config.membership.servers.keys() - {config.my_id} - self._silent
+        return any(copied.get(sid, 0) < needed for sid in answering)
+
     def collect(self, needed: int, *, near_only: bool = False) -> None:
         """Do one round, unless the callers up to this zxid are here. Errors are logged."""
         try:

@@ -43,7 +43,11 @@ from zkd.server.admin.metrics import (
     process_families,
     with_hidden_namespaces,
 )
-from zkd.server.admin.observers import ObservedLog, ObserverRunner, pages_of
+from zkd.server.admin.observers.authors import Authors
+from zkd.server.admin.observers.delivery import Surroundings
+from zkd.server.admin.observers.feed import Feed, ObservedLog
+from zkd.server.admin.observers.runner import ObserverRunner, pages_of
+from zkd.server.admin.observers.turn import Turn
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.thread_queries import ThreadQueries
@@ -154,6 +158,7 @@ class Admin:
             for source, _ in ready:
                 if source == control:
                     child.read_control()
+                    self._start_observers()
                 elif source == wake:
                     os.eventfd_read(wake)
             if began - collected >= COLLECT_EVERY_S:
@@ -289,8 +294,7 @@ class Admin:
         loaded.faults.feed(self.metrics.registry.counter_set("zkd_plugin_faults_total").add)
         self.exporters = ExporterRunner(loaded.exporters, self.read_metrics, faults=loaded.faults)
         self.exporters.start()
-        if self.committed >= 0:
-            self._heard(self.committed)
+        self._start_observers()
         self.log.info(
             "plugins.loaded",
             observers=[observer.item.name for observer in loaded.observers],
@@ -301,13 +305,18 @@ class Admin:
     def _heard(self, committed: int) -> None:
         """Pass the committed zxid that storage has reported to the recorder and the observers."""
         self.committed = self.recorder.committed = committed
-        if self.plugins is not None and self.plugins.observers and not self._is_known:
-            self._look_at_history(self.plugins)
+        self._start_observers()
         if self.observers is not None:
             self.observers.committed(committed)
 
-    def _look_at_history(self, plugins: loader.PluginSet) -> None:
-        """Start the observers, or restart them if storage has restarted with another log."""
+    def _start_observers(self) -> None:
+        """Start the observers once the plugins and storage are ready. Restart them if storage has
+        restarted with another log."""
+        plugins, first_zxid = self.plugins, self.child.started_zxid
+        if self._is_known or plugins is None or not plugins.observers or first_zxid is None:
+            return
+        if self.committed < 0:
+            return
         observed = ObservedLog(self.config.data_log_dir)
         history = observed.history()
         if history is None:
@@ -318,13 +327,28 @@ class Admin:
             return
         if self.observers is not None:
             self.observers.stop(STOP_LIMIT_S, for_good=False)
+            first_zxid = self.committed
         self._history = history
-        cursors = self.config.data_dir / FOLDER
-        runner = ObserverRunner(
-            plugins.observers, observed.read, cursors, faults=plugins.faults, history=history
-        )
-        runner.start(self.committed)
+        runner = ObserverRunner(plugins.observers, self._surroundings(plugins, observed))
+        runner.start(first_zxid)
+        runner.committed(self.committed)
         self.observers = runner
+
+    def _surroundings(self, plugins: loader.PluginSet, observed: ObservedLog) -> Surroundings:
+        config = self.config
+
+        def new_turn(name: str) -> Turn:
+            return Turn(name, config.my_id or 0, lambda: self.child.runtime_dir)
+
+        return Surroundings(
+            plugins.faults,
+            config.data_dir / FOLDER,
+            self._history,
+            observed.read,
+            lambda: Feed(observed, config.data_dir).read,
+            Authors(config.data_dir, self.recorder.callers, self._authors).added_to,
+            new_turn if config.distributed else None,
+        )
 
     # -- metrics -------------------------------------------------------------------------------
 

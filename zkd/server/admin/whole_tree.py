@@ -21,9 +21,10 @@ from zkd.tree import acl as acls
 NEEDS: Final = (Need.SNAPSHOT, Need.CLOSE, Need.ALL)
 _ACLS: Final = (
     "SELECT DISTINCT acl FROM node WHERE acl IS NOT NULL "
-    "AND (parent, name) <> ('/zookeeper', 'config')"
+    "AND (parent, name) NOT IN (VALUES ('/zookeeper', 'config'), ('/zookeeper', 'observers')) "
+    "AND parent || '/' NOT GLOB '/zookeeper/observers/*'"
 )
-"""/zookeeper/config is read-only in every tree. It has the membership, which no restore changes."""
+"""The membership and the observers' positions are read-only, and no live restore changes them."""
 _UNREAD: Final = "The ACLs of the tree cannot be read now. Try again."
 
 

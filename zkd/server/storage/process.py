@@ -213,7 +213,7 @@ class StorageProcess:
         polls = not child.config.distributed and has_spare_core()
         recv = PollingReceiver(self.inbox.recv).recv if polls else self.inbox.recv
         self.inbox.wake_on(child.control.fileno())
-        child.ready()
+        child.ready(zxid=self.engine.log.end)
         now = monotonic()
         while not child.stopping:
             wait_s = PAUSE_S if more_work else idle_s

@@ -115,6 +115,7 @@ class Supervisor:
         self._stacks = StackLogger(self.workers, self.log)
         self.announced = False
         self._started = time.time()
+        self._started_zxid: int | None = None
         self.next_launch = int(time.time() * 1000)
         self.deaths = 0
         self.began = time.monotonic()
@@ -256,6 +257,7 @@ class Supervisor:
             index=worker.index,
             served=self.announced,
             server_started=self._started,
+            started_zxid=self._started_zxid,
             hung_plugins=worker.hung_plugins,
         )
         child.reload_refused = self._reloader.refused
@@ -414,7 +416,9 @@ class Supervisor:
                     logs.note("info", "process.restarted", name=worker.name)
                 worker.ready = True
                 if worker.name == "storage":
-                    send_to_all(self.workers, progress="")
+                    if self._started_zxid is None:
+                        self._started_zxid = message["zxid"]
+                    send_to_all(self.workers, progress="", started_zxid=self._started_zxid)
             if not self.announced:
                 self.systemd.starting(self.workers)
             if "retrying" in message:

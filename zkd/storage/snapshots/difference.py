@@ -7,7 +7,7 @@ writes (*parts*, zkd/tree/rewrite.py) create parents first, and delete children 
 - A znode of another kind (container, TTL, ephemeral) is deleted with its descendants, and created
   again with versions and counters above the live ones.
 - Data and ACL are written in an order that exposes no data to new readers (acl_change.py).
-- /zookeeper/config and the usage of quotas are left alone.
+- /zookeeper/config, /zookeeper/observers and the usage of quotas are left alone.
 - If the history archive omits a znode's wanted data, the znode is restored only if the live tree
   still has that data. If the live tree lacks the znode, its descendants are not created either.
 """
@@ -33,7 +33,7 @@ from zkd.tree import acl as acls
 from zkd.tree import rewrite
 from zkd.tree.acl_change import admits_readers_of, between
 from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms
-from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL
+from zkd.tree.paths import CONFIG, OBSERVERS, QUOTA, ROOT, SPECIAL, is_below
 from zkd.tree.quota import STATS_NODE
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CZXID, MTIME, MZXID
@@ -79,6 +79,11 @@ def _with_acl(
         return [set_acl, *parts]
     closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(live_row.stat).aversion)
     return [closed, *parts, set_acl]
+
+
+def _is_servers_own(path: str) -> bool:
+    """Whether a znode describes the running ensemble, so that no restore may change it."""
+    return path == CONFIG or is_below(path, OBSERVERS)
 
 
 def _highest(counter: int, other: int) -> int:
@@ -208,7 +213,7 @@ class Difference:
     def _in_both(self, live_row: NamedRow, wanted_row: NamedRow) -> list[bytes]:
         """Return the writes for a znode that exists in both trees."""
         path = live_row.path
-        if path == CONFIG:
+        if _is_servers_own(path):
             return []
         is_kept = self._keeps_types and not self._is_ephemeral(live_row)
         if self._kind(live_row) != self._kind(wanted_row) and not is_kept:
@@ -242,7 +247,7 @@ class Difference:
 
     def _only_live(self, row: NamedRow) -> None:
         path = row.path
-        if path in SPECIAL:
+        if path in SPECIAL or _is_servers_own(path):
             return
         if not self._is_ephemeral(row):
             self._drop(path)
@@ -291,7 +296,7 @@ class Difference:
 
     def _only_wanted(self, row: NamedRow) -> list[bytes]:
         path = row.path
-        if path == CONFIG:
+        if _is_servers_own(path):
             return []
         version, counter, aversion, _, _ = _numbers(row.stat)
         part = self._create(row, version, counter)

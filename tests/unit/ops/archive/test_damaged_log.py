@@ -20,7 +20,7 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local import processes
 from zkd.ops.local.replaying import passing_damage
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
-from zkd.server.admin.observers import ObservedLog, RowsDamaged
+from zkd.server.admin.observers.feed import Gap, ObservedLog
 from zkd.storage.files import LOG_NAME
 from zkd.storage.repair.check import check, with_harmless_repair
 
@@ -78,9 +78,9 @@ def observed(machine: Machine) -> list[int]:
     with closing(ObservedLog(machine.data)) as log:
         while after < LAST:
             try:
-                zxids += [zxid for zxid, _ in log.read(after, 50)]
+                zxids += [zxid for zxid, _ in log.read(after)]
                 after = zxids[-1]
-            except RowsDamaged as damaged:
+            except Gap as damaged:
                 after = damaged.upto
     return zxids
 

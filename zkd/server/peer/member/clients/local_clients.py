@@ -17,6 +17,7 @@ from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.member.clients.sessions import MemberSessions
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.telemetry.logs import Log
+from zkd.tree.acl import SUPER
 from zkd.zab.sessions.local_sessions import UpgradeDecision
 
 UPGRADE: Final = -40
@@ -28,6 +29,12 @@ REFUSE: Final = -42
 OWN: Final = frozenset({UPGRADE, END, REFUSE})
 Settle = Callable[[Callable[[int], None]], None]
 """A function that calls its argument with a zxid once all forwarded writes have completed."""
+
+
+def _is_servers(conn: Conn) -> bool:
+    """Whether a connection is the server's own, which needs an ephemeral for a commit observer's
+    lock. A client that is the superuser has no ID in that scheme."""
+    return any(scheme == SUPER and name for scheme, name in conn.identities)
 
 
 class LocalClients:
@@ -63,6 +70,8 @@ class LocalClients:
                 left.append((number, xid, END, None))
             else:
                 verdict = local.judge(session, op, payload) if op > 0 else UpgradeDecision.PASS
+                if verdict is UpgradeDecision.REFUSE and conn is not None and _is_servers(conn):
+                    verdict = UpgradeDecision.UPGRADE
                 if verdict is UpgradeDecision.UPGRADE:
                     left.append((number, 0, UPGRADE, local.upgrade(session)))
                 if verdict is UpgradeDecision.REFUSE:
