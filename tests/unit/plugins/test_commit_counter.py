@@ -61,6 +61,16 @@ def test_a_multi_has_all_its_changes_in_order() -> None:
     ]
 
 
+def test_a_failed_multi_changes_nothing() -> None:
+    parts = (
+        part(Op.DELETE, rec.DeleteTxn("/a")),
+        part(Op.ERROR, rec.ErrorTxn(-103)),
+        part(Op.ERROR, rec.ErrorTxn(-2)),
+    )
+    changes = commit(Op.MULTI, rec.MultiTxn(parts)).changes
+    assert changes == tuple(Change("error", error=code) for code in (0, -103, -2))
+
+
 def test_a_closed_session_takes_its_ephemerals_with_it() -> None:
     seen = commit(Op.CLOSE_SESSION, rec.CloseSessionTxn(("/e1", "/e2")))
     assert [(change.kind, change.path) for change in seen.changes] == [
