@@ -168,9 +168,9 @@ class Store:
 
     def _rows(self, nodes: Iterable[SnapshotNode]) -> Iterator[tuple[str, int, int]]:
         for node in nodes:
-            owner = int.from_bytes(node.stat[44:52], "big", signed=True)
-            if node.acl is not None or owner > 0:
-                yield node.path, self._acl(node.acl), max(owner, 0)
+            owner = node.stat_fields.owner
+            if node.acl is not None or owner:
+                yield node.path, self._acl(node.acl), owner
 
     def _tell(self, zxid: int, oldest: int) -> None:
         rows = (("zxid", zxid), ("oldest", oldest), ("doubtful", self.doubtful))

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
@@ -28,6 +28,14 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 import pluggy
 
 from zkd.plugins.setting import Setting, SettingError
+from zkd.plugins.znode_values import (
+    AclEntry,
+    ZnodeStat,
+    decode_acl,
+    decode_stat,
+    encode_acl,
+    encode_stat,
+)
 
 if TYPE_CHECKING:
     from zkd.plugins.push_thread import PushThread
@@ -43,6 +51,7 @@ __all__ = [
     "SCRAPERS",
     "SERVER_ID",
     "SUPER",
+    "AclEntry",
     "AuditEvent",
     "AuditResult",
     "AuditSink",
@@ -81,6 +90,9 @@ __all__ = [
     "TraceExporter",
     "Unavailable",
     "Value",
+    "ZnodeStat",
+    "decode_acl",
+    "encode_acl",
     "flag",
     "hookimpl",
     "read_settings",
@@ -147,9 +159,10 @@ def read_settings(config: Config, plugin: str, declared: Sequence[Setting]) -> M
 class Origin:
     """The remote end of a client connection.
 
-    `address` is an IPv4 or IPv6 address without brackets or zone. `certificate` is the verified
-    client certificate in DER format, or None without TLS or without a client certificate.
-    `is_retry` is true if the server repeats credentials after `Expired(retry_s=...)`.
+    - `address`, `port`: an IPv4 or IPv6 address without brackets or zone, and the client's port.
+    - `tls`: whether the connection uses TLS.
+    - `certificate`: the verified client certificate in DER format, or None without one.
+    - `is_retry`: whether the server repeats credentials after `Expired(retry_s=...)`.
     """
 
     address: str
@@ -405,12 +418,16 @@ ChangeKind = Literal[
 class Change:
     """One operation of a committed transaction.
 
+    - `kind`: `create`, `delete`, `set_data` and `set_acl` change a znode. `close_session` removes
+      all znodes of its `owner`. `create_session`, `check` and `error` change no znode.
     - `path`: the znode, or None if the operation has no path.
     - `data`: the data written, or None if it is null or the operation has no data.
-    - `version`: the new version, for set_data and set_acl.
-    - `owner`: the session that owns an ephemeral znode, otherwise 0.
-    - `error`: the error code of an error transaction.
-    - `acl`: for create and set_acl, the encoded jute vector<ACL>, or None for world:anyone:31.
+    - `version`: the new version, for `set_data` and `set_acl`.
+    - `owner`: the session, for the `create` of an ephemeral znode, `create_session` and
+      `close_session`. Otherwise it is 0.
+    - `error`: the error code of a failed write. Every operation of a failed multi is an `error`,
+      and those before the failure have the code 0.
+    - `acl`: `acl_entries` in encoded form. It is also None for the open ACL.
     """
 
     kind: ChangeKind
@@ -420,6 +437,11 @@ class Change:
     owner: int = 0
     error: int = 0
     acl: bytes | None = None
+
+    @property
+    def acl_entries(self) -> tuple[AclEntry, ...]:
+        """The ACL that a `create` or a `set_acl` has set. It is empty for the other kinds."""
+        return decode_acl(self.acl) if self.kind in ("create", "set_acl") else ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -440,12 +462,13 @@ class Author:
 class Commit:
     """A committed transaction.
 
+    - `zxid`: the transaction's ID, which rises with each transaction.
     - `time_ms`: the leader's wall clock time, in ms since the Unix epoch.
     - `session`, `cxid`: the session ID and client xid of the request.
     - `type`: the opcode of the transaction.
-    - `changes`: the operations, in order. Only a multi and a closed session have more than one. If
-      the transaction lists the ephemeral znodes of the session, they appear as `delete` before
-      `close_session`.
+    - `changes`: the operations, in order. Only a multi and a closed session have more than one. A
+      `delete` for each ephemeral znode precedes `close_session`, unless their list is too long for
+      a transaction or `closeSessionTxn.enabled` is false.
     - `body`: the raw log entry (TxnHeader, record, digest).
     - `author`: the client, for an observer with `once_per_ensemble`. It is None for other
       observers, for a transaction of the server itself, and if the history lacks the client.
@@ -477,8 +500,8 @@ class PageRequest:
     - `headers`: the request headers, with lowercase names.
     - `identities`: the caller's identities, or () for an anonymous caller.
     - `may_read(acl, path)`: whether the ACL of the znode at `path` grants READ to the caller.
-      Without `path`, entries of schemes that use `matches_path` grant nothing. Can be called from
-      any thread.
+      `acl` is encoded, as in `Change.acl` or by `encode_acl`. Without `path`, entries of schemes
+      that use `matches_path` grant nothing. Can be called from any thread.
     - `may_read_past(acl, path)`: the same for a past value or a deleted znode that had this ACL.
       The caller needs a role, or the ACL must name the caller.
     - `sees_clients`: whether the caller may learn the session IDs and users of clients.
@@ -494,7 +517,7 @@ class PageRequest:
 
 @dataclass(frozen=True, slots=True)
 class PageAnswer:
-    """The response to a `PageRequest`.
+    """The response to a `PageRequest`, with its HTTP `status` and `content_type`.
 
     The server takes the next chunk from `body` when the client has received the previous chunk, and
     closes the iterator when the client disconnects. An endless body must yield b"" every few
@@ -509,12 +532,11 @@ class PageAnswer:
 class Page(ABC):
     """An admin server endpoint that an observer provides. Runs in threads and may block.
 
-    If clients must authenticate, only authenticated callers reach the page, and an endless body
-    ends when the caller's login ends.
+    `path` is the URL path, starting with a slash. If clients must authenticate, only authenticated
+    callers reach the page, and an endless body ends when the caller's login ends.
     """
 
     path: str
-    """The URL path, starting with a slash."""
 
     @abstractmethod
     def answer(self, request: PageRequest) -> PageAnswer:
@@ -575,8 +597,9 @@ class CommitObserver(ABC):
 class SnapshotNode:
     """One znode of a snapshot.
 
-    `stat` is the raw stat (68 bytes). `acl` is the encoded jute vector<ACL>, or None for
-    world:anyone:31. See zkd/tree/stat.py.
+    - `path`, `data`: the znode and its data. Null data is None, which differs from `b""`.
+    - `stat`, `acl`: `stat_fields` (68 bytes) and `acl_entries` in encoded form, with None for the
+      open ACL. A format that stores these bytes unchanged saves the time to convert them.
     """
 
     path: str
@@ -584,19 +607,35 @@ class SnapshotNode:
     stat: bytes
     acl: bytes | None
 
+    @property
+    def stat_fields(self) -> ZnodeStat:
+        """The znode's stat."""
+        return decode_stat(self.stat)
+
+    @property
+    def acl_entries(self) -> tuple[AclEntry, ...]:
+        """The znode's ACL."""
+        return decode_acl(self.acl)
+
+    @staticmethod
+    def of(path: str, data: bytes | None, stat: ZnodeStat, acl: Iterable[AclEntry]) -> SnapshotNode:
+        """Build a znode from typed values. Raises ValueError for an invalid stat."""
+        return SnapshotNode(path, data, encode_stat(stat), encode_acl(acl))
+
 
 class SnapshotSource(ABC):
-    """A tree at one zxid: the input of `write` and the result of `read`.
+    """A tree at one zxid: the input of `write`, and the result of `read` and `current_tree`.
 
-    `nodes()` yields parents before their children. It may be iterated more than once.
+    - `zxid`: the last transaction that the tree includes.
+    - `digest`: the checksum of the znodes, or None if unknown. If a format stores it, a restore
+      checks the znodes against it.
+    - `ensemble`: the identity of the ensemble as one line of text, or "" if unknown. If a format
+      stores it, a restore can refuse a snapshot of another ensemble.
     """
 
     zxid: int
     digest: int | None = None
     ensemble: str = ""
-    """The identity of the ensemble as one line of text, or "" if unknown. If a format stores it, a
-    restore can refuse a snapshot of another ensemble.
-    """
 
     @abstractmethod
     def sessions(self) -> Mapping[int, int]:
@@ -604,10 +643,10 @@ class SnapshotSource(ABC):
 
     @abstractmethod
     def nodes(self) -> Iterator[SnapshotNode]:
-        """Yield all znodes, starting with the root."""
+        """Yield all znodes, parents before their children. Each call starts at the root."""
 
     def acls(self) -> set[bytes | None]:
-        """Return all ACLs in use, possibly with unused ones, for formats that store ACLs first."""
+        """Return the encoded ACLs in use, and possibly others, for formats that list them first."""
         return {node.acl for node in self.nodes()}
 
 
@@ -641,7 +680,11 @@ MetricKind = Literal["gauge", "counter", "summary", "histogram"]
 
 @dataclass(frozen=True, slots=True)
 class SummaryValue:
-    """The value of a summary metric. `quantiles` contains pairs such as (0.5, value)."""
+    """The value of a summary metric.
+
+    - `count`, `sum`, `min`, `max`: the number of measurements, their sum and their extremes.
+    - `quantiles`: pairs such as (0.5, value), if the metric has quantiles.
+    """
 
     count: int
     sum: int
@@ -654,7 +697,8 @@ class SummaryValue:
 class HistogramValue:
     """The value of a histogram metric.
 
-    `buckets` contains cumulative (upper bound, count) pairs. The last upper bound is infinity.
+    - `buckets`: cumulative (upper bound, count) pairs. The last upper bound is infinity.
+    - `sum`: the sum of all measurements.
     """
 
     buckets: tuple[tuple[float, int], ...]
@@ -669,6 +713,9 @@ class MetricFamily:
     """One server-wide metric with all its samples.
 
     - `name`: Apache ZooKeeper's name without `zk_`. zkd's own metrics start with `zkd_`.
+    - `kind`: a `gauge` or a `counter` has numbers as values, a `summary` has `SummaryValue`, and a
+      `histogram` has `HistogramValue`. A counter is a total, which a restart or `srst` resets.
+    - `help`: what the metric measures.
     - `label`: the label name (Apache ZooKeeper uses `key`), or "" for a single value.
     - `samples`: the values by label value. Without a label, the only key is "".
     - `label_is_public`: false if the label's values may name znodes, users, sessions or tenants.
@@ -722,10 +769,6 @@ class MetricsExporter(ABC):
 class PushingExporter(MetricsExporter):
     """An exporter that pushes the metrics every `interval_s` seconds. Subclasses implement `push`.
 
-        class Exporter(PushingExporter):
-            name = "mine"
-            def push(self, families): ...
-
     `push` runs in its own thread and may block. If it raises an exception, it is called again at
     the next interval. The first failure and the recovery are logged.
     """
@@ -733,6 +776,7 @@ class PushingExporter(MetricsExporter):
     _thread: PushThread | None = None
 
     def __init__(self, interval_s: float) -> None:
+        """A subclass calls this constructor, and sets `name`."""
         self.interval_s = interval_s
 
     @abstractmethod
@@ -757,9 +801,11 @@ class PushingExporter(MetricsExporter):
 class Span:
     """An OpenTelemetry span for a request, or for one hop of a write.
 
-    `trace_id` has 128 bits and span IDs have 64 bits. `parent_id` is 0 for a request. Times are in
-    ns since the Unix epoch. `failed` is true if the request ended with a server error.
-    docs/traces.md lists the span names and attributes.
+    - `name`, `attributes`: as docs/traces.md lists them.
+    - `trace_id`, `span_id`: IDs of 128 and of 64 bits.
+    - `parent_id`: the `span_id` of the parent, or 0 for a request.
+    - `start_ns`, `end_ns`: times in ns since the Unix epoch.
+    - `failed`: whether the request ended with a server error.
     """
 
     name: str
@@ -802,6 +848,10 @@ class AuditEvent:
 
     Other fields:
 
+    - `result`: `success` or `failure`, or `invoked` for serverStop.
+    - `time_ms`: the time in ms since the Unix epoch.
+    - `session`, `ip`, `znode`, `zxid`: the client's session and address, the path, and the
+      transaction.
     - `user`: the user names, separated by commas.
     - `znode_type`: Java's CreateMode in lowercase.
     - `acl`: `scheme:id:perms` for each entry.

@@ -14,12 +14,15 @@ _NAME: Final = re.compile(r"[A-Za-z][\w-]*(\.[\w-]+)*", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """The declaration of the key `plugin.KIND.NAME.name`, for the module's `zkd_settings`.
+    """The declaration of a key of zoo.cfg, for the module's `zkd_settings`.
 
+    - `name`: the key without the prefix `plugin.KIND.NAME.`.
     - `help`: one sentence, which `zkd config check` shows.
-    - `kind`: `text` (str), `flag` (bool), `int`, `duration` (float seconds), `list` (a tuple of the
-      strings between commas) or `file` (the absolute Path of a readable file).
+    - `kind`: `text` (str), `flag` (bool), `int`, `duration` (`500ms` or `2h`, as float seconds),
+      `list` (a tuple of the strings between commas) or `file` (the absolute Path of a readable
+      file).
     - `default`: the value as it would be written in zoo.cfg.
+    - `required`: whether the plugin needs a value.
     - `secret`: zkd never prints the value, and `name.file=PATH` reads it from the first line of a
       file. A secret of the kind `file` is a file that other users must not be able to read.
     - `choices`: the allowed values of a text, or of the items of a list.

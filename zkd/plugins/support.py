@@ -125,9 +125,12 @@ class CrossSiteGuard:
 
 @contextmanager
 def current_tree(config: Config, upto: int) -> Iterator[SnapshotSource]:
-    """Read the server's tree at the committed zxid `upto` or later, as an observer must after a
-    gap. Raises OperatorError or apsw.Error, also while a starting server has no files yet, and
-    after damage in the log until the next flush."""
+    """Return a context manager with the server's tree, for an observer. `config` is the hook's.
+
+    The tree includes the committed zxid `upto`, and may be later: its `zxid` is the position from
+    which to continue. Raises OperatorError or apsw.Error, also while a starting server has no files
+    yet, and after damage in the log until the next flush.
+    """
     from zkd.plugins.trees import open_current, tree_settings
 
     directories = Path(config["dataDir"]), Path(config["dataLogDir"])

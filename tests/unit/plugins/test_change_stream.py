@@ -87,6 +87,12 @@ def test_a_sessions_end_deletes_what_it_does_not_name(store: Store, path: Path) 
     assert [row[:3] for row in read(path, 6)] == [(7, "delete", "/e"), (7, "delete", "/mine")]
 
 
+def test_a_session_with_a_negative_id_owns_its_znodes(store: Store, path: Path) -> None:
+    store.begin(6, [SnapshotNode("/e", b"", stat(-(2**62)), None)])
+    store.add([commit(7, Change("close_session", owner=-(2**62)))])
+    assert [row[:3] for row in read(path, 6)] == [(7, "delete", "/e")]
+
+
 def test_only_what_is_below(store: Store, path: Path) -> None:
     paths = ["/a", "/a/b", "/a.b", "/a0", "/ab", "/b", "/a/b/c"]
     store.add([commit(6 + n, Change("create", one, b"")) for n, one in enumerate(paths)])
