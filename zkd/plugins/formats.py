@@ -77,7 +77,12 @@ class ZkdFormat(SnapshotFormat):
             part.unlink(missing_ok=True)
 
     def verify(self, path: Path) -> int:
-        found = check_tree_file(path, None)
+        try:
+            found = check_tree_file(path, None)
+        except OperatorError as error:
+            if getattr(error.__cause__, "extendedresult", 0) == apsw.SQLITE_IOERR_SHORT_READ:
+                raise ValueError(f"{path}: the file is truncated") from error
+            raise
         if found:
             findings = "; ".join(finding.what for finding in found[:FINDINGS_SHOWN])
             raise ValueError(f"{path}: {findings}")
