@@ -26,7 +26,7 @@ GROUPS = {
     "Secure": "secure-ensemble security tls sasl ../SECURITY",
     "Protect data": "reliability backup restore history repair",
     "Troubleshoot": "runbooks/README diagnosis sql traces",
-    "Develop": "clients testing plugins change-stream",
+    "Develop": "clients testing plugins plugin-values change-stream",
     "Applications": "applications/*",
 }
 

@@ -2,18 +2,24 @@
 
 In docs/commands.md, `<!-- zkd status -->` introduces the usage of `zkd status`, `_TABLES` lists the
 other markers, and each part ends at `<!-- end -->`. Each page in `_PAGES` has one part, between
-`<!-- NAME: begin -->` and `<!-- NAME: end -->`.
+`<!-- NAME: begin -->` and `<!-- NAME: end -->`. In docs/plugins.md, a code block after a line that
+ends with `FILE`: is that file of a project of `zkd plugins new`.
 """
 
 from __future__ import annotations
 
+import ast
+import dataclasses
+import inspect
 import re
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 import click
 
+import zkd.testing as testing
 from zkd.base.jute.protocol import Err
 from zkd.cli import options, shell_session
 from zkd.cli.commands import zkd
@@ -21,6 +27,7 @@ from zkd.cli.serve import USAGE as SERVE_USAGE
 from zkd.config import document
 from zkd.ops.client.session import ZkError
 from zkd.ops.sql.execution import all_views
+from zkd.plugins import api, support, template
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.telemetry.metrics.table import TABLE, MetricType
 from zkd.telemetry.status.four_letter_words import WORDS
@@ -36,6 +43,8 @@ _WIDE = 10_000
 def generated(name: str) -> str:
     """Return the text of a page in docs/ with its generated parts brought up to date."""
     page = (DOCS / name).read_text()
+    if name == "plugins.md":
+        return _EXAMPLE.sub(lambda block: block[1] + example_files()[block[2]], page)
     if name in _PAGES:
         part = re.search(r"<!-- (\w+): begin -->\n(.*?)<!-- \1: end -->", page, re.DOTALL)
         assert part is not None, f"{name} has no markers"
@@ -219,13 +228,116 @@ def _sql_views() -> str:
     return "\n".join(lines)
 
 
+# -- plugins ---------------------------------------------------------------------------------------
+
+EXAMPLES = ("auth.token", "observer.mirror", "snapshot.jsonl", "metrics.jsonfile")
+_EXAMPLE = re.compile(r"(`([\w.]+)`:\n\n```\w+\n).*?(?=```)", re.DOTALL)
+REFERENCE: dict[str, tuple[Any, ...]] = {
+    "Settings": (api.Setting, api.read_settings),
+    "Logins": (api.Origin, api.Login, api.Redirect),
+    "Commits": (api.Commit, api.Change, api.Author, support.current_tree),
+    "Pages": (api.Page, api.PageRequest, api.PageAnswer),
+    "Trees": (api.SnapshotSource, api.SnapshotNode, api.ZnodeStat),
+    "ACLs": (api.AclEntry, api.decode_acl, api.encode_acl),
+    "Metrics": (api.MetricFamily, api.SummaryValue, api.HistogramValue, api.PushingExporter),
+    "Audit events and traces": (api.AuditEvent, api.Span),
+    "Contract tests": (
+        testing.AuthCase, testing.ObserverCase, testing.SnapshotCase, testing.MetricsCase,
+    ),
+}  # fmt: skip
+
+
+def example_files() -> dict[str, str]:
+    """The files of the manual's plugins by their names, with the first one's pyproject.toml."""
+    projects = map(template.project_files, reversed(EXAMPLES))
+    return {name: text for files in projects for name, text in files.items()}
+
+
+def _plugin_values() -> str:
+    """A section for each class and function, with its declaration and its docstring."""
+    parts = []
+    for title, values in REFERENCE.items():
+        parts.append(f"## {title}")
+        for value in values:
+            (node,) = ast.parse(inspect.getsource(value)).body
+            assert isinstance(node, ast.ClassDef | ast.FunctionDef)
+            parts += [f"### {node.name}", *_declaration(node, value)]
+    return "\n" + "\n\n".join(parts) + "\n\n"
+
+
+def _declaration(node: ast.ClassDef | ast.FunctionDef, value: Any) -> Iterator[str]:
+    text = (ast.get_docstring(node) or "").replace("docs/traces.md", "[Traces](traces.md)")
+    if isinstance(node, ast.FunctionDef):
+        yield f"`{value.__module__.replace('znode_values', 'api')}.{_signature(node)}`"
+        yield text
+        return
+    yield text
+    fields = [_field(part) for part in node.body if isinstance(part, ast.AnnAssign)]
+    if fields := [one for one in fields if not one.startswith("_")]:
+        if dataclasses.is_dataclass(value) and all(f.kw_only for f in dataclasses.fields(value)):
+            fields.insert(0, "# keyword arguments only")
+        yield "\n".join(["```python", *fields, "```"])
+    methods = [part for part in node.body if isinstance(part, ast.FunctionDef)]
+    rows = [
+        f"| `{_cell(_signature(one, node.name))}` | {_cell(about)} |"
+        for one in methods
+        if (about := ast.get_docstring(one))
+    ]
+    if rows:
+        yield "\n".join(["| Member | Description |", "|---|---|", *rows])
+
+
+def _field(node: ast.AnnAssign) -> str:
+    """A field with its type, and its default in place of a call of `dataclasses.field`."""
+    default = node.value and ast.unparse(node.value)
+    if isinstance(node.value, ast.Call) and ast.unparse(node.value.func) == "field":
+        options = {one.arg: ast.unparse(one.value) for one in node.value.keywords}
+        factory = options.get("default_factory")
+        default = f"{factory}()" if factory else options.get("default")
+    text = f"{ast.unparse(node.target)}: {ast.unparse(node.annotation)}"
+    text += f" = {default}" if default else ""
+    for private, public in _PRIVATE.items():
+        text = text.replace(private, public)
+    return text.replace("'", '"')
+
+
+_PRIVATE = {
+    "_MayRead": "Callable[..., bool]",
+    "_never": "...",
+    "ChangeKind": "str",
+    "MetricKind": "str",
+    "SettingKind": "str",
+    "AuditResult": "str",
+    "Number": "float",
+    "Identity": "tuple[str, str]",
+    "Value]": "float | SummaryValue | HistogramValue]",
+    "dict()": "{}",
+}
+"""Names that the page does not explain, with what it shows instead."""
+
+
+def _signature(node: ast.FunctionDef, owner: str = "") -> str:
+    decorators = set(map(ast.unparse, node.decorator_list))
+    result = ast.unparse(node.returns) if node.returns else "None"
+    if "property" in decorators:
+        return f"{node.name}: {result}"
+    if "contextmanager" in decorators:
+        result = result.replace("Iterator", "ContextManager")
+    parameters = re.sub(r"^self(, )?", "", ast.unparse(node.args))
+    if node.name == "__init__":
+        return f"{owner}({parameters})"
+    name = f"{owner}.{node.name}" if "staticmethod" in decorators else node.name
+    return f"{name}({parameters}) -> {result}"
+
+
 _PAGES = {
     "admin.md": _admin_commands,
     "configuration.md": document.markdown,
     "metrics.md": _metrics,
+    "plugin-values.md": _plugin_values,
     "sql.md": _sql_views,
 }
-PAGES = ("commands.md", *_PAGES)
+PAGES = ("commands.md", "plugins.md", *_PAGES)
 
 if __name__ == "__main__":
     for _name in PAGES:

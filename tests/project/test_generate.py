@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 
 import pytest
 
-from tests.project.generate import DOCS, PAGES, generated, marks, names
+from tests.project.generate import DOCS, PAGES, REFERENCE, example_files, generated, marks, names
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import names as shell_names
+from zkd.plugins import api
 
 PAGE = (DOCS / "commands.md").read_text()
 
@@ -17,6 +19,24 @@ PAGE = (DOCS / "commands.md").read_text()
 def test_the_page_is_up_to_date(name: str) -> None:
     """To fix: python -m tests.project.generate."""
     assert generated(name) == (DOCS / name).read_text()
+
+
+def test_the_manual_shows_every_file_of_the_plugins_templates() -> None:
+    page = (DOCS / "plugins.md").read_text()
+    assert [name for name, text in example_files().items() if text not in page] == []
+
+
+def test_the_reference_explains_every_field_of_the_plugin_api() -> None:
+    listed = [value for values in REFERENCE.values() for value in values]
+    exported = [getattr(api, name) for name in api.__all__]
+    assert [one for one in filter(dataclasses.is_dataclass, exported) if one not in listed] == []
+    unexplained = [
+        f"{value.__name__}.{field.name}"
+        for value in filter(dataclasses.is_dataclass, listed)
+        for field in dataclasses.fields(value)
+        if not re.search(rf"`{field.name}[`(]", value.__doc__)
+    ]
+    assert unexplained == []
 
 
 def test_the_page_agrees_with_the_help() -> None:

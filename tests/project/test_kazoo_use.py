@@ -30,6 +30,7 @@ def test_only_zkd_testing_imports_kazoo() -> None:
             "kazoo.exceptions.NoAuthError",
             "kazoo.security.make_acl",
         },
+        "zkd/testing/recording.py": {"kazoo.exceptions.NodeExistsError", "kazoo.security.make_acl"},
         "zkd/testing/throwaway.py": {"kazoo.client.KazooClient"},
     }
 

@@ -15,39 +15,49 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from zkd.testing.auth_contract import AuthCase, AuthProviderContract
     from zkd.testing.members import Ensemble, Member
+    from zkd.testing.metrics_contract import MetricsCase, MetricsExporterContract
+    from zkd.testing.observer_contract import CommitObserverContract, ObserverCase
+    from zkd.testing.snapshot_contract import SnapshotCase, SnapshotFormatContract
     from zkd.testing.throwaway import Server, ServerFailed
 
 __all__ = [
     "AuthCase",
     "AuthProviderContract",
+    "CommitObserverContract",
     "Ensemble",
     "Member",
+    "MetricsCase",
+    "MetricsExporterContract",
+    "ObserverCase",
     "Server",
     "ServerFailed",
+    "SnapshotCase",
+    "SnapshotFormatContract",
     "ensemble",
     "server",
 ]
 
+_CLASSES_OF_MODULE = {
+    "auth_contract": ("AuthCase", "AuthProviderContract"),
+    "members": ("Ensemble", "Member"),
+    "metrics_contract": ("MetricsCase", "MetricsExporterContract"),
+    "observer_contract": ("CommitObserverContract", "ObserverCase"),
+    "snapshot_contract": ("SnapshotCase", "SnapshotFormatContract"),
+    "throwaway": ("Server", "ServerFailed"),
+}
+
 
 def __getattr__(name: str) -> Any:
     """Import a class on first use."""
-    if name in ("AuthCase", "AuthProviderContract"):
-        from zkd.testing import auth_contract
-
-        return getattr(auth_contract, name)
-    if name in ("Ensemble", "Member"):
-        from zkd.testing import members
-
-        return getattr(members, name)
-    if name in ("Server", "ServerFailed"):
-        from zkd.testing import throwaway
-
-        return getattr(throwaway, name)
+    for module, classes in _CLASSES_OF_MODULE.items():
+        if name in classes:
+            return getattr(import_module(f"{__name__}.{module}"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

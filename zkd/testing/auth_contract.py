@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import os
 import sys
 import threading
 import time
@@ -21,14 +20,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache, partial
-from importlib.metadata import EntryPoint, entry_points
 from typing import Any, Final
-from unittest import mock
 
 from zkd.config.redaction import is_secret
 from zkd.plugins import declared, loader
 from zkd.plugins.api import (
-    ENTRY_POINT_GROUP,
     AuthFailed,
     AuthProvider,
     Expired,
@@ -39,7 +35,7 @@ from zkd.plugins.api import (
 from zkd.plugins.auth import BUILT_IN, PURE_LIMIT_S
 from zkd.plugins.guard import Late, run_limited
 from zkd.plugins.provider_metrics import is_countable
-from zkd.testing.throwaway import Server, setting_text
+from zkd.testing import contract
 
 ORIGIN: Final = Origin("127.0.0.1", 50000)
 LOGIN_LIMIT_S: Final = 5.0
@@ -58,7 +54,7 @@ _watched = threading.local()
 
 @dataclass(frozen=True)
 class AuthCase:
-    """What the contract test needs to know about a plugin.
+    """What `AuthProviderContract` needs to know about a plugin, from the fixture `auth_case`.
 
     - `plugin`: the name of the entry point, such as `auth.token`.
     - `settings`: the plugin's settings, without the prefix `plugin.auth.NAME.`.
@@ -88,18 +84,7 @@ class AuthProviderContract:
                     assert loader.overrides(provider, method), f"sign_in_label requires {method}"
 
     def test_declares_its_settings(self, auth_case: AuthCase) -> None:
-        declarations = getattr(_point(auth_case).load(), "zkd_settings", None)
-        assert declarations is not None or not auth_case.settings, "zkd_settings is missing"
-        for one in declarations or ():
-            assert one.help.strip(), f"setting {one.name} has no help"
-            if one.kind == "text" and one.name.lower().endswith(("password", "secret")):
-                assert one.secret, f"setting {one.name} is not declared secret"
-        unconfigured = loader.gather({}, ["auth"], [_point(auth_case)])
-        unconfigured.close()
-        for refusal in unconfigured.refused:
-            raise AssertionError(
-                f"without settings, the plugin must work or declare one required: {refusal.reason}"
-            )
+        contract.check_settings(auth_case, {})
 
     def test_accepts_the_good_credential(self, auth_case: AuthCase) -> None:
         with _provider(auth_case) as provider:
@@ -197,7 +182,7 @@ class AuthProviderContract:
         with _provider(auth_case) as provider:
             scheme = provider.scheme
             user = _own_ids(provider, _login(provider, auth_case.good))[0]
-        with _server(auth_case) as server:
+        with contract.serving(_config(auth_case)) as server:
             client, stranger = server.client(), server.client()
             client.add_auth(scheme, auth_case.good.decode())
             client.create("/private", b"1", acl=[make_acl(scheme, user, all=True)])
@@ -205,8 +190,6 @@ class AuthProviderContract:
             client.set("/private", b"2")
             _expect(NoAuthError, lambda: stranger.get("/private"))
             _expect(AuthFailedError, lambda: stranger.add_auth(scheme, auth_case.bad.decode()))
-            faults = [line for line in server.log.read_text().splitlines() if " ERROR " in line]
-            assert not faults, f"the server has logged errors: {faults}"
 
 
 def _expect(error: type[Exception], request: Callable[[], object]) -> None:
@@ -217,21 +200,14 @@ def _expect(error: type[Exception], request: Callable[[], object]) -> None:
     raise AssertionError(f"a client without the good credential does not get {error.__name__}")
 
 
-def _point(case: AuthCase) -> EntryPoint:
-    for point in entry_points(group=ENTRY_POINT_GROUP, name=case.plugin):
-        return point
-    raise AssertionError(f"no entry point {case.plugin} is installed in {ENTRY_POINT_GROUP}")
-
-
 def _config(case: AuthCase) -> dict[str, str]:
-    own = {f"plugin.{case.plugin}.{name}": setting_text(one) for name, one in case.settings.items()}
-    return {"authProvider.1": f"plugin:{case.plugin}", **own}
+    return {"authProvider.1": f"plugin:{case.plugin}", **contract.own_keys(case)}
 
 
 @contextmanager
 def _provider(case: AuthCase, *, closes: bool = True) -> Iterator[AuthProvider]:
     """Load the plugin as a server does."""
-    plugins = loader.gather(_config(case), ["auth"], [_point(case)])
+    plugins = contract.gathered(case, _config(case))
     try:
         assert not plugins.refused, f"the plugin is refused: {plugins.refused[0].reason}"
         found = [one.item for one in plugins.auth if case.scheme in (None, one.item.scheme)]
@@ -240,15 +216,6 @@ def _provider(case: AuthCase, *, closes: bool = True) -> Iterator[AuthProvider]:
     finally:
         if closes:
             plugins.close()
-
-
-@contextmanager
-def _server(case: AuthCase) -> Iterator[Server]:
-    """Run a server, which finds the plugin even if only this process has it on its path."""
-    with mock.patch.dict(os.environ, PYTHONPATH=os.pathsep.join(sys.path)):
-        server = Server(_config(case))
-        with server:
-            yield server
 
 
 def _called(method: str, call: Callable[[], Any], limit_s: float = LOGIN_LIMIT_S) -> Any:
@@ -314,7 +281,7 @@ def _wrong_credentials(case: AuthCase) -> list[bytes]:
 
 def _secrets(case: AuthCase) -> dict[str, str]:
     """Return the secrets of the settings and the credentials, by their description."""
-    declarations = getattr(_point(case).load(), "zkd_settings", ())
+    declarations = getattr(contract.entry_point(case).load(), "zkd_settings", ())
     given = settings(_config(case), case.plugin)
     values = declared.examine(given, declarations)[0] if declarations else given
     names = [one.name for one in declarations if one.secret and one.kind == "text"]

@@ -248,8 +248,12 @@ def python() -> Surface:
         ("zkd.plugins.api", None),
         *((name, importlib.import_module(name).__all__) for name in SUPPORT),
         ("zkd.plugins.setting", ("Setting", "SettingError")),
+        ("zkd.plugins.znode_values", ("AclEntry", "ZnodeStat", "decode_acl", "encode_acl")),
         ("zkd.testing", ("server", "ensemble")),
         ("zkd.testing.auth_contract", ("AuthCase", "AuthProviderContract")),
+        ("zkd.testing.metrics_contract", ("MetricsCase", "MetricsExporterContract")),
+        ("zkd.testing.observer_contract", ("CommitObserverContract", "ObserverCase")),
+        ("zkd.testing.snapshot_contract", ("SnapshotCase", "SnapshotFormatContract")),
         ("zkd.testing.throwaway", ("Server", "ServerFailed")),
         ("zkd.testing.members", ("Ensemble", "Member")),
     ):
@@ -279,7 +283,7 @@ def documented() -> list[str]:
 
 
 def example_plugin() -> dict[str, str]:
-    """The files of the manual's auth plugin: the code blocks that follow a line `NAME`:"""
+    """The files of the manual's plugins: the code blocks that follow a line `NAME`:"""
     page = (SOURCES / "docs/plugins.md").read_text()
     return dict(re.findall(r"`([\w.]+)`:\n\n```\w+\n(.*?)```", page, re.DOTALL))
 

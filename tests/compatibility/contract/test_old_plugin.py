@@ -9,6 +9,7 @@ import importlib.util
 import json
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -34,7 +35,9 @@ def test_an_old_auth_plugin_is_installed_and_used(
     subprocess.run([*pip, "--no-deps", *isolation, "--target", installed, source], check=True)
     monkeypatch.setenv("PYTHONPATH", str(installed))
     monkeypatch.syspath_prepend(installed)
-    token = importlib.import_module("acme_zkd_token").sign(b"ann:9000000000", KEY)
+    project = tomllib.loads((source / "pyproject.toml").read_text())["project"]
+    module = project["entry-points"]["zkd.plugins"]["auth.token"]
+    token = importlib.import_module(module).sign(b"ann:9000000000", KEY)
     settings = {"authProvider.1": "plugin:token", "plugin.auth.token.key": KEY}
     with server(settings) as running:
         ann, bob = running.client(), running.client()

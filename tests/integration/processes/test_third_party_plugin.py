@@ -113,14 +113,27 @@ def test_the_wheel_of_zkd_carries_all_of_zkd_and_its_plugins(python: Path) -> No
             print(plugin.source)
     """
     found = run(python, code).splitlines()
-    assert found[-1] == "plugin auth.token (acme-zkd-token 1.0)"
+    assert found[-1] == "plugin auth.token (zkd-auth-token 1.0)"
     shipped = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]
     assert [line.split()[1] for line in found[:-1]] == sorted(shipped["zkd.plugins"])
 
 
+def test_the_wheel_of_zkd_has_the_templates(python: Path, tmp_path: Path) -> None:
+    code = f"""
+        import pathlib
+        from zkd.plugins import template
+        for kind in template.KINDS:
+            template.write_project(kind + ".token", pathlib.Path({str(tmp_path)!r}, kind))
+    """
+    run(python, code)
+    written = {path.name: path.read_text() for path in (tmp_path / "auth").iterdir()}
+    assert len(written) == 3
+    assert written.items() <= documented_files().items()
+
+
 def test_the_plugin_works_through_the_registry(python: Path) -> None:
     code = f"""
-        from acme_zkd_token import sign
+        from zkd_auth_token import sign
         from zkd.plugins import loader
         from zkd.plugins.api import Origin
         from zkd.plugins.api import AuthFailed
@@ -203,7 +216,7 @@ def server(python: Path, tmp_path: Path) -> Iterator[str]:
 
 
 def test_a_client_logs_in_with_the_plugin(server: str, python: Path) -> None:
-    code = f"import acme_zkd_token as t; print(t.sign(b'ann:4000000000', {KEY!r}).decode())"
+    code = f"import zkd_auth_token as t; print(t.sign(b'ann:4000000000', {KEY!r}).decode())"
     token = run(python, code)
     ann, bob = KazooClient(server), KazooClient(server)
     try:
