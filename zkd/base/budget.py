@@ -97,6 +97,9 @@ values while large writes flow. It is returned to the system."""
 TLS_PEERS: Final = Bound(1, 4 * MIB)
 """The digests of the certificates that have passed the revocation lists of one TLS context. The
 context is replaced, so that each peer's next handshake is a full one."""
+FAILING_LOGINS: Final = Bound(1, 4 * MIB)
+"""The logins that the back end of one auth provider has not answered, in one process. The oldest
+are forgotten, so that their next attempt calls the provider."""
 CONNECTIONS: Final = Bound(4, 1 << 40)
 """The clients' connections while they are idle, unless `maxCnxns` is set. From seven eighths on,
 the addresses with the most are refused. At the bound, their connections make room for others."""

@@ -2,7 +2,8 @@
 
 `LoginCalls` is the base class of `AuthRegistry` (auth.py), which adds the pure methods. All methods
 of `LoginCalls` can be called from any thread. The results of providers are validated here, and
-whatever a provider raises becomes AuthFailed, Expired, Disconnect or Unavailable.
+whatever a provider raises becomes AuthFailed, Expired, Disconnect or Unavailable. While a back end
+does not answer, outage.py limits the calls that repeat a failed one.
 """
 
 from __future__ import annotations
@@ -12,16 +13,19 @@ import inspect
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from zkd.base.blocking import WouldBlock
+from zkd.config.redaction import CONCEALED
 from zkd.plugins import api
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
+from zkd.plugins.outage import Outage
 
 LOGINS_MAX: Final = 16
 """The maximum number of concurrent `authenticate` calls per scheme."""
@@ -72,7 +76,7 @@ async def _without_exit(work: Awaitable[object]) -> object:
 
 
 class _Scheme:
-    """One provider with its threads and its event loop."""
+    """One provider with its threads, its event loop and its outage."""
 
     def __init__(self, loaded: Loaded[api.AuthProvider]) -> None:
         self.loaded = loaded
@@ -80,6 +84,42 @@ class _Scheme:
         self.is_quick = loaded.source.shipped and loaded.source.plugin in QUICK_PLUGINS
         self.threads = ThreadPoolExecutor(LOGINS_MAX, f"login {self.name}")
         self.loop = _OwnLoop(self.name)
+        self._outage = Outage()
+
+    def limited[T](
+        self,
+        subject: Hashable,
+        call: Callable[[], T],
+        *,
+        begins: bool = True,
+        ends: Callable[[T], bool] = lambda _: True,
+    ) -> T:
+        """Return `call()`, or raise NotAsked if `subject` has to wait during an outage.
+
+        A login of several steps is refused only at the step that `begins` it. It counts as answered
+        when it is rejected, or with the result that `ends` it.
+        """
+        outage = self._outage
+        if self.is_quick:  # it has no back end, and repeats its call after WouldBlock
+            return call()
+        if begins and outage.is_on(now := time.monotonic()):
+            outage.admit(hash(subject), now)
+        try:
+            result = call()
+        except api.Unavailable as error:
+            reason = CONCEALED.text(str(error))  # the log would not recognize a shortened secret
+            outage.failed(hash(subject), reason, time.monotonic())
+            raise
+        except api.AuthFailed, api.Disconnect:
+            self._answered(subject)
+            raise
+        if ends(result):
+            self._answered(subject)
+        return result
+
+    def _answered(self, subject: Hashable) -> None:
+        if self._outage.is_on(time.monotonic()):
+            self._outage.answered(hash(subject))
 
 
 class LoginCalls:
@@ -96,6 +136,12 @@ class LoginCalls:
 
     def _activate(self, loaded: Loaded[api.AuthProvider]) -> None:
         self._active[loaded.item.scheme] = _Scheme(loaded)
+
+    def _scheme(self, scheme: str) -> _Scheme:
+        active = self._active.get(scheme)
+        if active is None:
+            raise api.AuthFailed(f"no provider for scheme {scheme}")
+        return active
 
     def providers(self) -> Sequence[Loaded[api.AuthProvider]]:
         """Return the providers that are in use, one for each scheme."""
@@ -122,19 +168,30 @@ class LoginCalls:
 
         Raises AuthFailed (also for an unknown scheme), Expired, Disconnect and Unavailable.
         """
-        return self.ask_for_login(
-            scheme, "authenticate", lambda provider: provider.authenticate(data, origin), timeout_s
+        ask = partial(
+            self.ask_for_login,
+            scheme,
+            "authenticate",
+            lambda provider: provider.authenticate(data, origin),
+            timeout_s,
         )
+        return self._scheme(scheme).limited(_subject(data, origin), ask)
 
     def recheck(self, scheme: str, login: api.Login, timeout_s: float = TIMEOUT_S) -> api.Login:
         """Return the current state of a login. Raises like `login`."""
+        subject = id(login), *login.identities[:1]  # a caller keeps its login after Unavailable
         if not self._super_identities.isdisjoint(login.identities):  # the provider may copy them
             login = replace(
                 login, identities=tuple(one for one in login.identities if one != api.SUPER)
             )
-        return self.ask_for_login(
-            scheme, "recheck", lambda provider: provider.recheck(login), timeout_s
+        ask = partial(
+            self.ask_for_login,
+            scheme,
+            "recheck",
+            lambda provider: provider.recheck(login),
+            timeout_s,
         )
+        return self._scheme(scheme).limited(subject, ask)
 
     def authenticate(
         self, scheme: str, data: bytes, origin: api.Origin
@@ -150,9 +207,7 @@ class LoginCalls:
         timeout_s: float = TIMEOUT_S,
     ) -> api.Login:
         """Return the validated result of `call(provider)`. `method` names the call in the log."""
-        active = self._active.get(scheme)
-        if active is None:
-            raise api.AuthFailed(f"no provider for scheme {scheme}")
+        active = self._scheme(scheme)
         source = active.loaded.source
         with self._translating_errors(active, f"in {method}"):
             answer = call(active.loaded.item)
@@ -172,15 +227,26 @@ class LoginCalls:
         return login
 
     def step(
-        self, login: api.AuthExchange | None, token: bytes, origin: api.Origin
+        self, login: api.AuthExchange | None, token: bytes, origin: api.Origin, who: Hashable = None
     ) -> tuple[api.AuthExchange | None, bytes | None]:
         """Run one step of a SASL authentication, starting the exchange if `login` is None.
 
         Return the exchange (None if no provider offers one) and the reply. Raises like `login`.
+        The tokens differ in each attempt, so `who` identifies the client during an outage.
         """
         active = self._active.get(SASL)
         if active is None:
             return None, None
+        return active.limited(
+            _subject(who, origin),
+            partial(self._step, active, login, token, origin),
+            begins=login is None,
+            ends=lambda result: result[0] is None or result[0].identities is not None,
+        )
+
+    def _step(
+        self, active: _Scheme, login: api.AuthExchange | None, token: bytes, origin: api.Origin
+    ) -> tuple[api.AuthExchange | None, bytes | None]:
         source = active.loaded.source
         with self._translating_errors(active, "during SASL authentication"):
             login = login or active.loaded.item.begin_exchange(origin)
@@ -213,6 +279,11 @@ class LoginCalls:
         if active is not None:
             text = f"did not return from {method} within its time limit"
             self._faults.report(active.loaded.source, "late", text)
+
+
+def _subject(credentials: Hashable, origin: api.Origin) -> Hashable:
+    """Return all that a provider can judge a login by, except the port, which always changes."""
+    return credentials, origin.address, origin.tls, origin.certificate, origin.is_retry
 
 
 def super_identities(config: api.Config) -> dict[str, api.Identity]:

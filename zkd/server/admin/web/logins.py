@@ -25,6 +25,7 @@ from zkd.config import Config
 from zkd.plugins import api
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Origin, Unavailable
 from zkd.plugins.auth import SASL
+from zkd.plugins.outage import NotAsked
 from zkd.server.admin.gate import BY_LINK, Denied, Identities
 from zkd.server.admin.web import link
 from zkd.server.admin.web.guesses import Guesses, remember
@@ -159,6 +160,8 @@ class AdminLogins:
         asked = time.monotonic()
         try:
             login.granted = await self._schemes.recheck(login.scheme, login.granted)
+        except NotAsked:  # the recheck stays due
+            asked = login.checked
         except Unavailable:
             asked = time.monotonic()
         except AuthFailed, Disconnect:

@@ -210,11 +210,11 @@ class Schemes:
             return registry.login(scheme, data, origin, self._timeout_s)
         user, _, password = data.decode(errors="replace").partition(":")
         keys = digest.keys(user, digest.CLIENTS.realm, password)
-        exchange, challenge = registry.step(None, b"", origin)
+        exchange, challenge = registry.step(None, b"", origin, data)
         if exchange is None or not challenge:
             raise AuthFailed
         response = digest.DigestClient(digest.CLIENTS, user, keys).step(challenge)
-        registry.step(exchange, response or b"", origin)
+        registry.step(exchange, response or b"", origin, data)
         return api.Login(tuple(exchange.identities or ()))
 
     def begin_sign_in(

@@ -108,7 +108,7 @@ class Authenticator:
 
     def step(self, client: ClientConnection, xid: int, token: bytes) -> None:
         """Pass a SASL token to its provider. The client's later requests wait for the result."""
-        work = partial(self._auth.step, client.login, token, client.origin)
+        work = partial(self._auth.step, client.login, token, client.origin, client.session)
         self._begin(client, SASL, len(token), work, partial(self._stepped, client, xid))
 
     def _begin(

@@ -6,6 +6,7 @@ Requests see only a connection's `identities` and `login_ends` (docs/development
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import Callable
@@ -22,6 +23,7 @@ from zkd.config import Config
 from zkd.plugins import logins as calls
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.outage import NotAsked
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.tenants import Tenants
@@ -35,6 +37,9 @@ from zkd.telemetry.logs import Log
 BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
 """The threads per auth scheme for rechecking logins and for retrying expired credentials. They are
 separate because anyone can cause retries, which must not delay a recheck."""
+POSTPONED_S: Final = 2.0
+"""The delay of a recheck or retry that an outage has postponed. It is short, so that a revocation
+is noticed soon after the outage."""
 TIMER_MAX_S: Final = 86_400.0
 """The maximum delay of a login's expiry timer. A longer wait is made in several steps."""
 TIMER_MIN_S: Final = 0.001
@@ -260,10 +265,14 @@ class ClientLogins:
 
     # -- rechecks ------------------------------------------------------------------------------
 
-    def _plan_recheck(self, client: ClientConnection, entry: LoginEntry, since: float) -> None:
+    def _plan_recheck(
+        self, client: ClientConnection, entry: LoginEntry, since: float, within_s: float = math.inf
+    ) -> None:
         self._cancel(entry)
         if entry.login.recheck_s is not None:
-            due = login_book.recheck_at(since, entry.login.recheck_s, random.random())
+            due = login_book.recheck_at(
+                since, min(entry.login.recheck_s, within_s), random.random()
+            )
             delay_s = max(due - time.monotonic(), TIMER_MIN_S)
             timer = self._loop.call_later(delay_s, self._recheck, client, entry)
             self._next[entry] = timer.cancel
@@ -281,7 +290,9 @@ class ClientLogins:
         asked: float,
         result: Login | AuthFailed | Disconnect,
     ) -> None:
-        if isinstance(result, Unavailable):
+        if isinstance(result, NotAsked):
+            self._plan_recheck(client, entry, time.monotonic(), POSTPONED_S)
+        elif isinstance(result, Unavailable):
             self.count_unavailable(client, entry.scheme, result)
             self._plan_recheck(client, entry, time.monotonic())
         elif isinstance(result, Expired):
@@ -309,8 +320,11 @@ class ClientLogins:
             retries.append(Retry(scheme, data))
             self._plan_retry(client, retries[-1], interval_s)
 
-    def _plan_retry(self, client: ClientConnection, retry: Retry, interval_s: float) -> None:
-        delay_s = max(login_book.recheck_at(0.0, interval_s, random.random()), TIMER_MIN_S)
+    def _plan_retry(
+        self, client: ClientConnection, retry: Retry, interval_s: float, within_s: float = math.inf
+    ) -> None:
+        due = login_book.recheck_at(0.0, min(interval_s, within_s), random.random())
+        delay_s = max(due, TIMER_MIN_S)
         timer = self._loop.call_later(delay_s, self._retry, client, retry, interval_s)
         self._next[retry] = timer.cancel
 
@@ -329,7 +343,9 @@ class ClientLogins:
         asked: float,
         result: Login | AuthFailed | Disconnect,
     ) -> None:
-        if isinstance(result, Unavailable):
+        if isinstance(result, NotAsked):
+            self._plan_retry(client, retry, interval_s, POSTPONED_S)
+        elif isinstance(result, Unavailable):
             self._plan_retry(client, retry, interval_s)
         elif isinstance(result, Expired) and result.retry_s is not None:
             self._plan_retry(client, retry, result.retry_s)
