@@ -6,12 +6,16 @@ becomes a tag in DogStatsD (`|#key:a`) and part of the name in plain StatsD. Dis
 distinct: delimiters in a tag are escaped, and a name that collides with the name for another label
 gets a suffix derived from the label.
 
+StatsD reads a gauge with a sign as a change, so a negative gauge is first set to 0. A value that is
+not finite is left out, because it would spoil a sum for good.
+
 Settings: `plugin.metrics.statsd.address` (127.0.0.1:8125), `.interval` (10s), `.prefix`
 (zookeeper.), `.tags` (`env:test,team:a`, for each metric), `.dialect` (dogstatsd or plain).
 """
 
 from __future__ import annotations
 
+import math
 import re
 import socket
 from collections.abc import Iterator, Sequence
@@ -90,14 +94,16 @@ class StatsdExporter(PushingExporter):
                 out.sendto(packet, address)
 
     def lines(self, families: Sequence[MetricFamily]) -> Iterator[str]:
-        """Yield the lines to send.
+        """Yield the lines to send. Two lines that must share a packet are one item.
 
         A counter that has decreased was reset (by srst or a restart). A counter that appears after
         the first push, for a new label, is assumed to have started at 0.
         """
         first = not self._before
         for point in points(families):
-            value, kind = point.value, "g"
+            value, kind = point.value or 0, "g"  # -0.0 would be sent with its sign
+            if not math.isfinite(value):
+                continue
             if point.grows:
                 key = (point.name, point.labels)
                 before = self._before.get(key, value if first else 0)
@@ -105,7 +111,8 @@ class StatsdExporter(PushingExporter):
                 if value == before:
                     continue
                 value, kind = value - before if value > before else value, "c"
-            yield self._line(point, value, kind)
+            line = self._line(point, value, kind)
+            yield f"{self._line(point, 0, kind)}\n{line}" if kind == "g" and value < 0 else line
 
     def _line(self, point: Point, value: float, kind: str) -> str:
         if self._dog:
