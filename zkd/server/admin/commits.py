@@ -65,7 +65,7 @@ def decode_records(zxid: int, body: bytes) -> Commit:
     """Return the same as `decode`, for any transaction, by way of its records."""
     entry = txn.decode(body)
     header, converted = entry.header, tuple(map(_public, changes(entry)))
-    if any(change.kind == "error" for change in converted):
+    if len(converted) > 1 and any(change.kind == "error" for change in converted):
         # A failed multi has the records of the operations before the failure, which were undone.
         converted = tuple(Change("error", error=change.error) for change in converted)
     return Commit(zxid, header.time_ms, header.session, header.cxid, header.type, converted, body)
