@@ -126,7 +126,6 @@ class OtlpExporter(PushingExporter):
 
         from zkd.plugins import otlp
 
-        self._endpoint = own["endpoint"].strip()
         self._connection = otlp.Connection(own, "metrics")
         timeout = max(1, int(self.interval_s))
         self._exporter = OTLPMetricExporter(**self._connection.arguments, timeout=timeout)
@@ -141,11 +140,8 @@ class OtlpExporter(PushingExporter):
         metrics = self._encoder.metrics(families, time.time_ns())
         scope = export.ScopeMetrics(InstrumentationScope("zkd"), metrics, "")
         data = export.MetricsData([export.ResourceMetrics(self._resource, [scope], "")])
-        if self._exporter.export(data) is not export.MetricExportResult.SUCCESS:
-            raise ConnectionError(f"{self._endpoint} did not accept the metrics")
-        self._connection.check_answer(
-            metrics_service_pb2.ExportMetricsServiceResponse, "data points"
-        )
+        answer = metrics_service_pb2.ExportMetricsServiceResponse
+        self._connection.export(self._exporter, data, answer, "data points")
 
     def stop(self) -> None:
         super().stop()

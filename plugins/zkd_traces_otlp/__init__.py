@@ -7,7 +7,6 @@ is not set there, the SDK reads its OTEL_* variables.
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
 from collections.abc import Sequence
@@ -19,22 +18,12 @@ try:
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
     from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
     from opentelemetry.sdk.trace import ReadableSpan
-    from opentelemetry.sdk.trace.export import SpanExportResult
     from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
     from zkd.plugins import otlp
 except ImportError as error:
     PACKAGE = "opentelemetry-exporter-otlp-proto-http"
     raise ImportError(f"{error}: {sys.executable} -m pip install {PACKAGE}") from error
-
-
-class LastMessage(logging.Handler):
-    """Keeps the last message of the SDK, which logs why an export failed instead of raising."""
-
-    text = ""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        self.text = record.getMessage()
 
 
 class OtlpExporter(TraceExporter):
@@ -47,20 +36,13 @@ class OtlpExporter(TraceExporter):
         own = settings(config, "traces.otlp")
         self._connection = otlp.Connection(own, "traces")
         self._exporter = OTLPSpanExporter(**self._connection.arguments)
-        self._last = LastMessage()
-        log = logging.getLogger(OTLPSpanExporter.__module__)
-        log.handlers, log.propagate = [self._last], False
-        log.setLevel(logging.WARNING)
         self._resource = otlp.resource(config, own.get("attributes", ""))
         self._scope = InstrumentationScope("zkd")
 
     def export(self, spans: Sequence[Span]) -> None:
         """Send the spans. Raises ConnectionError if the collector has not accepted them."""
-        self._last.text = ""
-        result = self._exporter.export([self._converted(span) for span in spans])
-        if result is not SpanExportResult.SUCCESS:
-            raise ConnectionError(f"the collector did not accept the spans: {self._last.text}")
-        self._connection.check_answer(ExportTraceServiceResponse, "spans")
+        converted = [self._converted(span) for span in spans]
+        self._connection.export(self._exporter, converted, ExportTraceServiceResponse, "spans")
 
     def _converted(self, span: Span) -> ReadableSpan:
         def context(span_id: int) -> trace.SpanContext:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable
+from typing import Final
 
 LOG = logging.getLogger("zkd.metrics")
+REASONS_MAX: Final = 5
+"""A reason that has a number or a time in it may be new at every push."""
 
 
 class PushThread:
     """A thread that calls `push` every `interval_s` seconds until `stop`.
 
-    `push` may block or raise an exception. The first of consecutive failures is logged, and so is
-    the next success.
+    `push` may block or raise an exception. Among consecutive failures, each new reason is logged,
+    up to REASONS_MAX. The next success is logged too.
     """
 
     def __init__(self, name: str, interval_s: float, push: Callable[[], None]) -> None:
@@ -30,15 +33,15 @@ class PushThread:
         self._thread.join(1.0)
 
     def _run(self) -> None:
-        failing = False
+        reasons: set[int] = set()
         while not self._stopping.wait(self._interval_s):
             try:
                 self._push()
             except Exception as error:  # noqa: BLE001  a plugin call
-                if not failing:
+                if len(reasons) < REASONS_MAX and (reason := hash(str(error))) not in reasons:
+                    reasons.add(reason)
                     LOG.warning("%s: metrics cannot be sent: %s", self._name, error)
-                failing = True
                 continue
-            if failing:
+            if reasons:
                 LOG.warning("%s: metrics are being sent again", self._name)
-            failing = False
+            reasons.clear()
