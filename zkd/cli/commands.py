@@ -76,6 +76,7 @@ TABLE = {
     "tls": Subcommand("tls", "Create, check and renew certificates."),
     "users": Subcommand("users", "Manage SASL users and their passwords."),
     "plugins": Subcommand("plugins", "List the installed plugins."),
+    "plugins new": Subcommand("plugin_template", "Write the project of a new plugin."),
     "bench": Subcommand("bench", "Benchmark a server."),
     "version": Subcommand("version", "Show the version of zkd."),
     "help": Subcommand("commands", "Show help for zkd or for a command.", "help_"),

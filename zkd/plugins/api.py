@@ -554,8 +554,8 @@ class CommitObserver(ABC):
     """The name of the stored position (cursor). May contain letters, digits, `-` and `_`."""
 
     from_oldest: bool = False
-    """Whether an observer without a cursor starts at the oldest transaction that the server still
-    has. Otherwise it starts at the zxid at which the server started.
+    """Whether an observer without a cursor starts at the oldest transaction in the log. Otherwise
+    it starts at the zxid at which the server started.
     """
 
     once_per_ensemble: bool = False
@@ -770,7 +770,7 @@ class PushingExporter(MetricsExporter):
     """An exporter that pushes the metrics every `interval_s` seconds. Subclasses implement `push`.
 
     `push` runs in its own thread and may block. If it raises an exception, it is called again at
-    the next interval. The first failure and the recovery are logged.
+    the next interval. Each new reason of a failure, up to five, and the recovery are logged.
     """
 
     _thread: PushThread | None = None

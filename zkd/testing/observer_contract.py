@@ -148,7 +148,6 @@ class CommitObserverContract:
             znodes = contract.read_znodes(client, observer_case.root)
 
             def check() -> None:
-                client.set(observer_case.root, b"")  # the observer may have begun only now
                 assert observer_case.stored(), "the observer has stored nothing"
                 if observer_case.is_mirror:
                     tree = {path: data for path, (data, _) in znodes.items()}

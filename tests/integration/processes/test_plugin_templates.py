@@ -18,7 +18,7 @@ from kazoo.security import make_acl
 
 from tests.harness.waiting import until
 from tests.project.generate import EXAMPLES
-from zkd.plugins.template import write_project
+from zkd.cli import main
 from zkd.testing import server
 
 
@@ -27,7 +27,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with each project under its plugin's name, and all of them installed in site."""
     base = tmp_path_factory.mktemp("projects")
     for plugin in EXAMPLES:
-        write_project(plugin, base / plugin)
+        assert main(["plugins", "new", plugin, str(base / plugin)]) == 0
     options = ["--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--no-cache-dir"]
     python(base, "pip", "install", *options, "--target", "site", *(f"./{one}" for one in EXAMPLES))
     return base

@@ -117,7 +117,7 @@ class Delivery:
         self._thread: threading.Thread | None = None
         self._metrics_at = 0.0
         # Only the thread uses the rest.
-        self._is_once = False
+        self._is_once = self._from_oldest = False
         self._turn: Turn | None = None
         self._upto = 0
         """The end of the transactions that are being delivered."""
@@ -201,13 +201,14 @@ class Delivery:
     def _begin(self, first_zxid: int) -> None:
         """Choose this member's position. A position of the ensemble overrides it later."""
         self._is_once = self._wants("once_per_ensemble")
+        self._from_oldest = self._wants("from_oldest")
         if self._is_once and self._surroundings.new_turn is not None:
             self._turn = self._surroundings.new_turn(self.name)
         try:
             self._saved = self._file.load()
         except (ValueError, OSError) as error:
             self._report("cursor", "starts over because its cursor cannot be read", error)
-        fresh = 0 if self._wants("from_oldest") else first_zxid
+        fresh = 0 if self._from_oldest else first_zxid
         self.zxid = fresh if self._saved is None else self._saved.zxid
         if self._saved is not None and self._saved.history != self._surroundings.history:
             self._replaced = Gap(fresh, REPLACED)
@@ -266,7 +267,9 @@ class Delivery:
     def _next_batch(self) -> list[Commit]:
         """Return the next transactions, up to one that follows a gap. Raises Gap."""
         batch: list[Commit] = []
-        for zxid, body in self._read(self.zxid, self._upto):
+        # `from_oldest` asks for the log's oldest transaction, not for days of history.
+        read = self._surroundings.read_log if self._from_oldest and not self.zxid else self._read
+        for zxid, body in read(self.zxid, self._upto):
             before = batch[-1].zxid if batch else self.zxid
             try:
                 # The ensemble's position is restored with the tree, but the observer's store isn't.
