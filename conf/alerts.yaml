@@ -75,6 +75,15 @@ groups:
           summary: "server {{ $labels.member }} is slower than the other members of {{ $labels.ensemble }}"
           action: "run zkd status on any member: it says whether the disk, the network or the CPU is the likely cause"
           runbook: docs/runbooks/slow-writes.md
+      - alert: ZkdPluginNotRunning
+        # Any member's verdict counts, because the plugin can be the member's own metrics exporter.
+        expr: max by (job, env, ensemble, member) (zkd_problem{code="plugin_not_running"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a plugin of ensemble {{ $labels.ensemble }} is not running{{ with $labels.member }} on server {{ . }}{{ end }}"
+          action: "run zkd plugins on that server's host: it names the plugin and the reason"
+          runbook: docs/diagnosis.md#a-plugin-is-not-running
       - alert: ZkdProblem
         # Every code that has no alert of its own, also one that a later release adds.
         expr: |-
@@ -83,7 +92,7 @@ groups:
             code!~"connections_refused|data_put_aside|disk_full|disk_full_soon|disk_low|disk_slow|diverged|files_exposed",
             code!~"files_low|leader_flaps|leader_unreachable|login_trouble|member_cpu_slow|member_disk_slow|member_lags",
             code!~"member_network_slow|member_not_serving|memory_low|no_leader|not_serving|process_died|process_silent",
-            code!~"requests_throttled|revocation|sequence_ceiling|sessions_expire|standing_aside|tenant_near_limit",
+            code!~"plugin_not_running|requests_throttled|revocation|sequence_ceiling|sessions_expire|standing_aside|tenant_near_limit",
             code!~"tree_damaged|tree_full|watch_storm|writes_slow|writes_wait"}) > 0
         for: 15m  # longer than the alerts that identify a cause
         labels: {severity: warning}

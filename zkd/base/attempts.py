@@ -69,12 +69,17 @@ class FailingTasks:
         """Forget the failures of a task that has succeeded or ended."""
         self._failing.pop(task, None)
 
+    def sentence(self, task: str) -> str:
+        """Return a sentence about a task if it fails repeatedly, and otherwise an empty text."""
+        attempts = self._failing.get(task, Attempts())
+        return attempts.after(f"{task} keeps failing") if attempts.count >= REPEATED else ""
+
     def sentences(self) -> dict[str, int]:
         """Return a sentence about each task that fails repeatedly, with its number of failures."""
         return {
-            attempts.after(f"{task} keeps failing"): attempts.count
+            sentence: attempts.count
             for task, attempts in self._failing.copy().items()
-            if attempts.count >= REPEATED
+            if (sentence := self.sentence(task))
         }
 
 

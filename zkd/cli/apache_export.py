@@ -26,6 +26,7 @@ from zkd.storage.apache.log_file import FOLDER
     "--snapshot", type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="Export this snapshot instead of a server.",
 )  # fmt: skip
+@options.format_file()
 @options.myid(
     "Server ID to write to the myid file. [default: the ID of the zkd server]",
     type=click.IntRange(0, ID_MAX),
@@ -59,7 +60,7 @@ def export(
     exporting.require_directories(into, into_log)
     source = snapshot or target.files
     with bar(as_json) as progress:
-        done = exporting.export(source, into, into_log, my_id, progress)
+        done = exporting.export(source, into, into_log, my_id, progress, target.format_config)
     data_dir, log_dir = exporting.directories(into, into_log)
     if as_json:
         report = {

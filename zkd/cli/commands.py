@@ -75,7 +75,7 @@ TABLE = {
     "doctor": Subcommand("doctor", "Diagnose problems of running servers."),
     "tls": Subcommand("tls", "Create, check and renew certificates."),
     "users": Subcommand("users", "Manage SASL users and their passwords."),
-    "plugins": Subcommand("plugins", "List the installed plugins."),
+    "plugins": Subcommand("plugins", "List the plugins and their state."),
     "plugins new": Subcommand("plugin_template", "Write the project of a new plugin."),
     "bench": Subcommand("bench", "Benchmark a server."),
     "version": Subcommand("version", "Show the version of zkd."),

@@ -24,6 +24,7 @@ from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.config_check import examine_here, risks_here, running_findings
 from zkd.ops.diagnosis.text_check import examine_text
 from zkd.plugins.checking import probe_back_ends
+from zkd.plugins.configuration import plugin_config
 
 INDENT = 4
 _STYLES = {
@@ -90,7 +91,7 @@ def check(
         differing = running_findings(file, examined, settings)
         examined = replace(examined, findings=(*examined.findings, *tried, *differing))
     if connect and examined.config is not None and not examined.errors:
-        probed = probe_back_ends(examined.config.raw)
+        probed = probe_back_ends(plugin_config(examined.config, ("auth",)))
         examined = replace(examined, findings=(*examined.findings, *probed))
     listed = rows(examined, everything=everything)
     reported = None

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -312,6 +312,14 @@ timeline: Final = Shared(
     help="Read only this history timeline, if a point in time is ambiguous.",
 )
 output: Final = Shared("--output", type=FILE, metavar="FILE", help="The file to write.")
+config: Final = Shared("--config", type=FILE, metavar="CONFIG")
+format_file: Final = partial(
+    config,
+    "Take the settings of a snapshot format's plugin from this file. [default: the CONFIG of the "
+    "server, of the profile or of the service]",
+    name="format_file",
+)
+"""For a command that reads a snapshot. `server` puts its value into the target."""
 myid: Final = Shared(
     "--myid", name="my_id", type=int, metavar="N", help="Server ID to write to the myid file."
 )
@@ -438,5 +446,7 @@ def _target(values: dict[str, Any], *, new_data: bool = False) -> Target:
         warn=terminal.warn,
         data=data,
         log_dir=values.pop("log_dir"),
+        profile_file=profile,
+        format_file=values.pop("format_file", None),
         **connection,
     )

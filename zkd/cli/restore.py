@@ -177,6 +177,7 @@ class RestoreArguments:
     help="Give new transactions higher zxids than this one, even if no file records it.",
 )
 @options.keep_sessions("Keep the sessions when restoring a stopped server.")
+@options.format_file()
 @options.as_json()
 @rights.private()
 @unwound_on_sigterm()
@@ -258,7 +259,8 @@ def _restore_source(args: RestoreArguments) -> None:
         is_address = is_archive and ":" in str(given) and not on_disk.exists(given)
         if is_address or is_configuration(given):
             args = args.without_source()
-    source = RestoreSource(args.given, args.from_backup, args.moment, args.timeline)
+    find_config = args.target.format_config
+    source = RestoreSource(args.given, args.from_backup, args.moment, args.timeline, find_config)
     if args.given is None and not is_archive:
         raise click.UsageError(
             "specify a snapshot, a backup, or a point in time in the server's history"

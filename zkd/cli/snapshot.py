@@ -6,7 +6,6 @@ acknowledged before it started. The logic is in zkd/ops/snapshots/taking.py.
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from collections.abc import Mapping, Sequence
@@ -74,7 +73,6 @@ def snapshot(
     if scheduled and (target.is_named or "dataDir" not in settings):
         target.refuse_address()
     config = target.files_with(settings)
-    logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # _format says it
     lower_priority()
     if scheduled:
         _wait_for_slot(config)

@@ -15,6 +15,7 @@ from zkd.cli.znodes import difference_line, print_differences_json, print_node
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
 from zkd.ops.diagnosis.znodes import DiffCounts, differences
+from zkd.ops.local.server_files import is_configuration
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.tree.paths import is_below
 
@@ -30,6 +31,7 @@ def _below(tree: SnapshotSource, path: str | None) -> Iterator[SnapshotNode]:
 @options.server()
 @options.path()
 @options.with_data()
+@options.format_file()
 @options.as_json(
     "Print one JSON object per znode, with path, type, stat and acl. --with-data adds data, or "
     "data_base64 if the data is not UTF-8."
@@ -38,8 +40,8 @@ def _below(tree: SnapshotSource, path: str | None) -> Iterator[SnapshotNode]:
 def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> None:
     """Print the znodes of a snapshot with their type, Stat and ACL, sorted by parent.
 
-    SERVER is a zkd or Apache ZooKeeper snapshot, or a tree-N.db file. Nothing is modified or
-    locked. Compressed snapshots and Apache ZooKeeper snapshots need temporary space in TMPDIR.
+    SERVER is a snapshot in any installed format, or a tree-N.db file. Nothing is modified or
+    locked. All but uncompressed zkd snapshots need temporary space in TMPDIR.
 
     If SERVER is a server, the command prints its current tree, with every acknowledged write. If a
     member is stopped or behind, a warning names the last zxid. Redirect the output to a file
@@ -65,12 +67,13 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
 @click.argument("a", type=click.Path(path_type=Path, exists=True))
 @click.argument("b", type=click.Path(path_type=Path, exists=True))
 @options.path()
+@options.format_file()
 @options.as_json(
     "Print a JSON object with differences (path, only_in, changed) and the counts only_in_a, "
     "only_in_b, different and equal."
 )
 @unwound_on_sigterm()
-def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
+def compare(a: Path, b: Path, path: str | None, format_file: Path | None, as_json: bool) -> None:
     """Show the znodes that differ between two snapshots.
 
     A and B are each a snapshot, a tree-N.db file, a CONFIG or a dataDir.
@@ -78,9 +81,10 @@ def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
     Exit status: 0 if the znodes are equal, 1 if they differ, 2 if a file cannot be read.
     """
     counts = DiffCounts()
+    format_file = format_file or next(filter(is_configuration, (a, b)), None)
     with (
-        opened_tree(Target(given=str(a)), terminal.tell) as first,
-        opened_tree(Target(given=str(b)), terminal.tell) as second,
+        opened_tree(Target(given=str(a), format_file=format_file), terminal.tell) as first,
+        opened_tree(Target(given=str(b), format_file=format_file), terminal.tell) as second,
     ):
         changes = differences(_below(first, path), _below(second, path), counts)
         if as_json:

@@ -52,6 +52,7 @@ def subtree() -> None:
 @click.argument("path", type=options.ZNODE)
 @_SERVER
 @options.output("Write to a new FILE, which appears only when it is complete.")
+@options.format_file()
 def export_(path: str, target: Target, output: Path | None) -> None:
     """Export the subtree at PATH to standard output, one JSON object per line.
 
@@ -64,7 +65,7 @@ def export_(path: str, target: Target, output: Path | None) -> None:
     An ACL with a digest entry requires the admin permission, because the server masks the hash
     without it. The export then fails. A quota is exported without its usage, zookeeper_stats.
 
-    If SERVER is a zkd or Apache ZooKeeper snapshot, or the data directory of a running or stopped
+    If SERVER is a snapshot in any installed format, or the data directory of a running or stopped
     server, the command reads the files. Such an export preserves containers and TTLs, and ignores
     read permissions. It has every acknowledged write; if a member is stopped or behind, a warning
     names the last zxid.
@@ -270,6 +271,7 @@ def cp(
     "--depth", type=click.IntRange(min=0), default=1, show_default=True,
     help="Number of levels below PATH to show.",
 )  # fmt: skip
+@options.format_file()
 @options.as_json(
     "Print a JSON object with path, jute_maxbuffer and rows. Each row has path, znodes, bytes and "
     "listing (in bytes)."

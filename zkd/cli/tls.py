@@ -31,11 +31,7 @@ def tls() -> None:
 
 @tls.command()
 @_DIRECTORY
-@click.option(
-    "--config",
-    type=options.FILE,
-    help="Issue a certificate for each server line in this configuration.",
-)
+@options.config("Issue a certificate for each server line in this configuration.")
 @click.option(
     "--member", "members", multiple=True, metavar="NAME=HOST,...",
     help="Issue a server certificate for these hosts; may be repeated.",

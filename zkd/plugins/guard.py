@@ -75,6 +75,7 @@ class PluginFaults:
         self.counts: dict[tuple[str, str], int] = {}
         self._lock = threading.Lock()
         self._add: Callable[[str, int], None] | None = None
+        self._tasks: dict[str, Provenance] = {}
 
     def feed(self, add: Callable[[str, int], None]) -> None:
         """Call `add(plugin, n)` for all past and future errors, to feed a per-plugin metric."""
@@ -93,10 +94,16 @@ class PluginFaults:
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
             self.report(source, "raised", f"raised an exception in {method}", error)
             if task:
+                self._tasks[task] = source
                 BACKGROUND.failed(task, error)
             return False
         BACKGROUND.clear(task)
         return True
+
+    def failing(self) -> dict[Provenance, str]:
+        """Return the plugins with a task of `attempt` that keeps failing, each with a sentence."""
+        tasks = self._tasks.copy().items()
+        return {source: text for task, source in tasks if (text := BACKGROUND.sentence(task))}
 
     def report(
         self,

@@ -20,7 +20,8 @@ The configuration selects plugins as follows:
 - traces: the plugin in `trace.exporter`; by default `traces.otlp`, if `trace.rate` is set.
 
 A plugin that declares a required setting is off if the configuration neither names the plugin nor
-has any of its settings. It is imported, but its hook is not called.
+has any of its settings. It is imported, but its hook is not called. A plugin that the configuration
+selects or has settings for is refused if it is not installed, unless it is disabled.
 """
 
 from __future__ import annotations
@@ -73,6 +74,7 @@ NEEDING: Final = {
 PROMETHEUS_PROVIDER: Final = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 
 _NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
+_OWN_KEY: Final = re.compile(rf"plugin\.([a-z]+\.{_NAME.pattern})\.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +122,8 @@ class PluginSet:
     """The settings of each imported plugin that declares them, by the plugin's name."""
     off: list[Provenance] = field(default_factory=list)
     """The plugins that are not configured."""
+    installed: list[InstalledPlugin] = field(default_factory=list)
+    """All plugins of the loaded kinds, including those that were not imported."""
 
     def of_kind(self, kind: str) -> list[Loaded[Any]]:
         lists: dict[str, list[Any]] = {
@@ -173,6 +177,12 @@ def installed(
     return [plugin for plugin, _ in _found(config, points)]
 
 
+def third_party(config: api.Config, kind: str) -> list[Provenance]:
+    """Return the enabled plugins of a kind that are not built in, without importing them."""
+    found = (one for one in installed(config) if one.kind == kind and one.enabled)
+    return [one.source for one in found if not one.source.shipped]
+
+
 def _found(
     config: api.Config, points: Iterable[EntryPoint] | None
 ) -> list[tuple[InstalledPlugin, EntryPoint]]:
@@ -189,9 +199,13 @@ def _rank(source: Provenance) -> tuple[bool, str, str, str]:
 
 
 def _wanted(name: str, kind: str, config: api.Config) -> bool:
-    if any(fnmatchcase(name, pattern) for pattern in _words(config.get("plugins.disabled", ""))):
+    if _is_disabled(name, config):
         return False
     return kind not in ("metrics", "audit", "traces") or name in named(config)
+
+
+def _is_disabled(name: str, config: api.Config) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in _words(config.get("plugins.disabled", "")))
 
 
 def named(config: api.Config) -> dict[str, str]:
@@ -325,6 +339,17 @@ def load(
     return plugins
 
 
+def unused(plugins: PluginSet) -> list[str]:
+    """Return a sentence about each plugin that is refused, or lacks its required settings."""
+    sentences = [f"{one.source} was rejected: {one.reason}" for one in plugins.refused]
+    for source in plugins.off:
+        declarations = plugins.declared[source.plugin]
+        needed = (one.name for one in declarations if one.required and one.default is None)
+        keys = ", ".join(f"plugin.{source.plugin}.{name}" for name in needed)
+        sentences.append(f"{source} is off without {keys}")
+    return sentences
+
+
 def first_of(findings: Sequence[Finding]) -> OperatorError:
     """Return the first finding as an error, which mentions the number of the others."""
     others = f" (and {len(findings) - 1} more; see `zkd config check`)" if findings[1:] else ""
@@ -340,12 +365,14 @@ def gather(
     permissions: bool = True,
     calls: Callable[[InstalledPlugin, bool], bool] = lambda _plugin, _declares: True,
     imports: Imports | None = None,
+    faults: PluginFaults | None = None,
 ) -> PluginSet:
     """Load the plugins of these kinds as `load` does, but return all errors as refusals.
 
     `calls(plugin, declares_settings)` decides whether the hook of an imported plugin is called.
+    A caller that loads repeatedly passes its `faults`, so that the log does not repeat an error.
     """
-    plugins = PluginSet()
+    plugins = PluginSet(faults=faults or PluginFaults())
     taken: dict[str, Provenance] = {}
 
     def ask(plugin: InstalledPlugin, point: EntryPoint) -> list[object]:
@@ -367,7 +394,10 @@ def gather(
             raise _WrongSettings([error]) from None
 
     for plugin, point in _found(config, points):
-        if not plugin.enabled or (plugin.kind not in kinds and plugin.kind in api.KINDS):
+        if plugin.kind not in kinds and plugin.kind in api.KINDS:
+            continue
+        plugins.installed.append(plugin)
+        if not plugin.enabled:
             continue
         source = plugin.source
         try:
@@ -389,14 +419,34 @@ def gather(
             plugins.faults.report(source, refused.what, f"is not used: {reason}", error)
         else:
             plugins.of_kind(plugin.kind).extend(Loaded(source, item) for item in items)
-    for name, key in named(config).items():
-        if name.partition(".")[0] in kinds and name not in taken:
-            source = Provenance(name, "not installed", "-")
-            plugins.refused.append(Refusal(source, f"{key} requires it, but it is not installed"))
-            plugins.faults.report(
-                source, "import", f"is required by {key}, but it is not installed"
-            )
+    for refusal in list(_absent(config, kinds, plugins)):
+        plugins.refused.append(refusal)
+        plugins.faults.report(refusal.source, "import", f"is not used: {refusal.reason}")
     return plugins
+
+
+def _absent(config: api.Config, kinds: Collection[str], plugins: PluginSet) -> Iterator[Refusal]:
+    """Yield a refusal for each plugin of these kinds that the configuration expects in vain."""
+    found = {plugin.source.plugin: plugin.source for plugin in plugins.installed}
+    expected = {
+        match[1]: f"the configuration has the keys plugin.{match[1]}.*"
+        for key in config
+        if (match := _OWN_KEY.match(key))
+    }
+    expected |= {name: f"{key} requires it" for name, key in named(config).items()}
+    form = config.get("snapshot.format", "").strip()
+    is_form_absent = form and all(one.item.name != form for one in plugins.snapshots)
+    if is_form_absent:  # the key names a format, which a plugin of any name can provide
+        expected[f"snapshot.{form}"] = "snapshot.format requires it"
+    refused = {refusal.source.plugin for refusal in plugins.refused}
+    for name, why in expected.items():
+        if name.partition(".")[0] not in kinds or name in refused or _is_disabled(name, config):
+            continue
+        if name not in found:
+            reason = f"{why}, but it is not installed, or its files cannot be read"
+            yield Refusal(Provenance(name, "not installed", "-"), reason)
+        elif is_form_absent and name == f"snapshot.{form}":
+            yield Refusal(found[name], f"{why}, but it provides no such format with its settings")
 
 
 def _load_one(

@@ -1,4 +1,4 @@
-"""The plugins of one server process over its launch: loading, reloads, metrics and closing.
+"""The plugins of one server process over its launch: loading, reloads, reports and closing.
 
 A reload has two steps (zkd/server/supervisor/reloading.py). The supervisor first offers the new
 settings (`offer`), and each process answers what its plugins did with them. The supervisor then
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import inspect
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Final
@@ -19,11 +19,13 @@ from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.redaction import CONCEALED
 from zkd.config.reloading import OUTDATED, RELOADED, RESTART, take_plugin_keys, with_keys_of
-from zkd.plugins import declared, loader
+from zkd.plugins import declared, inventory, loader, states
 from zkd.plugins.api import AuthProvider, SettingError, settings
+from zkd.plugins.configuration import plugin_config
 from zkd.plugins.guard import Imports, Late, described, run_limited
-from zkd.plugins.loader import Loaded, PluginSet, Role, overrides
+from zkd.plugins.loader import KINDS_OF_ROLE, Loaded, PluginSet, Role, overrides
 from zkd.plugins.provider_metrics import ProviderMetrics
+from zkd.plugins.states import PluginRow
 
 RELOAD_LIMIT_S: Final = 10.0
 TEXT_MAX: Final = 1000
@@ -60,6 +62,7 @@ class RunningPlugins:
         self._tell = tell
         self._limit_s = limit_s
         self._sets: list[PluginSet] = []
+        self._listings: list[Callable[[], Iterable[PluginRow]]] = []
         self._used: dict[str, dict[str, str]] = {}
         """The settings that the providers of each plugin work with."""
         self._files: dict[str, bytes] = {}
@@ -67,12 +70,12 @@ class RunningPlugins:
         self._reloads = ThreadPoolExecutor(1, "plugin reloads")
         self._closed = threading.Event()
 
-    def load(self, role: Role, config: Mapping[str, str] | None = None) -> PluginSet:
+    def load(self, role: Role) -> PluginSet:
         """Load the plugins of a role, as `loader.load` does.
 
         The mode of a secret file can stop the start of a server, but not a server that runs.
         """
-        config = self._config.raw if config is None else config
+        config = plugin_config(self._config, KINDS_OF_ROLE[role])
         permissions = not self._is_restart and role != "web"
         plugins = loader.load(config, role, permissions=permissions, imports=self.imports)
         reloading = {one.source.plugin for one in plugins.auth if _can_reload(one.item)}
@@ -81,11 +84,24 @@ class RunningPlugins:
         self._used.update({name: settings(config, name) for name in reloading})
         self._sets.append(plugins)
         self.metrics.add(plugins)
+        self.include(partial(inventory.rows_of, plugins))
         if reloading or plugins.declared:
             self._tell(reloads_plugins=True)
         if any(self._is_behind(name) for name in reloading):  # a reload has ended meanwhile
             self._reloads.submit(self._catch_up)
         return plugins
+
+    def include(self, listing: Callable[[], Iterable[PluginRow]]) -> None:
+        """Publish these rows too. It serves plugins that are loaded later or in another process."""
+        self._listings.append(listing)
+
+    def register(self, read_set: Callable[[str, Callable[[], Mapping[str, int]]], None]) -> None:
+        """Feed the process's metrics. `read_set` is the method of its `Metrics`."""
+        self.metrics.register(read_set)
+        read_set(states.STATES, self._states)
+
+    def _states(self) -> dict[str, int]:
+        return {states.packed(row): 1 for listing in tuple(self._listings) for row in listing()}
 
     def offer(self, number: int, keys: Mapping[str, str]) -> None:
         """Reload the plugins with these `plugin.*` keys, and tell the supervisor the outcomes."""

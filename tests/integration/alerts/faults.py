@@ -675,6 +675,13 @@ def no_provider(lab: Lab) -> None:
     lab.monitor()
 
 
+@fault("PluginNotRunning")
+def no_plugin(lab: Lab) -> None:
+    """the configuration has settings for an observer that is not installed"""
+    lab.server({"plugin.observer.feed.table": "changes"})
+    lab.monitor()
+
+
 @fault("FilesExposed")
 def files_exposed(lab: Lab) -> None:
     """the data is made world-readable"""

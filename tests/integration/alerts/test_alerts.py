@@ -110,6 +110,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdHistoryShort": pair("zkd_history_shortfall_seconds", "60xN", "0x54 60xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
     "ZkdLoginTrouble": problem("login_trouble"),
+    "ZkdPluginNotRunning": problem("plugin_not_running"),
     "ZkdAuditFails": pair('zkd_audit_dropped_total{sink="log"}', "0x50 1xN", "0x9 1xN"),
     "ZkdRevocationList": problem("revocation"),
     "ZkdCertificateEnds": problem("certificate"),

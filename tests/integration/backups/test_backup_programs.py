@@ -121,6 +121,21 @@ def test_rclone_keeps_a_backup_in_a_directory(
     whole_life(manual, zookeeper, run_zkd)
 
 
+@pytest.mark.needs("rclone")
+@pytest.mark.suite("operation")
+def test_rclone_encrypts_a_backup(
+    zookeeper: Server, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    manual, vault = Manual("rclone", "debian", tmp_path, monkeypatch), tmp_path / "vault"
+    [remote] = re.findall(r"^\[store\]\ntype = crypt\n.*?(?=^```)", PAGE.read_text(), re.M | re.S)
+    remote = remote.replace("OUTPUT-OF-RCLONE-OBSCURE", shell("echo secret | rclone obscure -"))
+    (tmp_path / "rclone.conf").write_text(remote.replace("/srv/backup/encrypted", str(vault)))
+    shell(f"rclone --config {tmp_path}/rclone.conf mkdir store:zkd")
+    whole_life(manual, zookeeper, run_zkd)
+    files = [path for path in vault.rglob("*") if path.is_file()]
+    assert {(parse(path.name), path.read_bytes()[:6]) for path in files} == {(None, b"RCLONE")}
+
+
 @pytest.fixture(name="store")
 def _store(tmp_path: Path) -> Iterator[Minio]:
     with minio(tmp_path / "minio") as store:

@@ -15,7 +15,7 @@ from zkd.config import load, risks
 from zkd.config.model import Config
 from zkd.config.tls.examine import share_a_ca
 from zkd.plugins.api import LOGIN_REQUIRED, SCRAPERS
-from zkd.server.admin.exporters import access_settings
+from zkd.plugins.configuration import plugin_config
 
 SECURE = Path(__file__).parents[3] / "conf" / "secure.cfg"
 MEMBERS = "initLimit=5\nsyncLimit=5\n" + "".join(f"server.{n}=10.0.0.{n}:1:2\n" for n in (1, 2, 3))
@@ -171,14 +171,15 @@ def test_trust_stores_are_compared_by_their_contents(tmp_path: Path, shared: boo
         )
         config = read(tmp_path, own)
         if more:
-            assert access_settings(config).get(SCRAPERS) == ("" if shared else None)
+            assert plugin_config(config).get(SCRAPERS) == ("" if shared else None)
         else:
             found = keys_of(risks.risks(config, share_a_ca))
             assert ("ssl.quorum.hostnameVerification" in found) is shared
 
 
 def test_roles_close_the_names_in_metrics() -> None:
-    assert access_settings(load(None, {"roles.required": "true"})) == {LOGIN_REQUIRED: "true"}
+    assert plugin_config(load(None, {"roles.required": "true"}))[LOGIN_REQUIRED] == "true"
+    assert SCRAPERS not in plugin_config(load(None, {"roles.required": "true"}))
 
 
 def test_secrets_in_a_file_for_all_are_a_risk(tmp_path: Path) -> None:

@@ -22,8 +22,8 @@ from tests.harness.errors import raises
 from tests.harness.waiting import until
 from zkd import config
 from zkd.plugins.api import HistogramValue, MetricFamily, Span
+from zkd.plugins.configuration import plugin_config
 from zkd.plugins.push_thread import REASONS_MAX, PushThread
-from zkd.server.admin.exporters import exporter_settings
 
 HISTOGRAM = MetricFamily(
     "h",
@@ -61,7 +61,7 @@ def member(tmp_path):
     (tmp_path / "myid").write_text("2")
     lines = {"server.1": "a:1:2;2181", "server.2": "b:1:2;2182", "initLimit": "5", "syncLimit": "2"}
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
-    return exporter_settings(config.load(tmp_path / "zoo.cfg", lines))
+    return plugin_config(config.load(tmp_path / "zoo.cfg", lines))
 
 
 def test_metrics_name_their_member(collector, member, monkeypatch):

@@ -67,7 +67,9 @@ class Server(Files):
                 self.past = PastTree(reader, "source", ensemble=ensemble, **known)
                 yield self.past
 
-        return SimpleNamespace(snapshot=snapshot, from_backup=from_backup, opened=opened)
+        return SimpleNamespace(
+            snapshot=snapshot, from_backup=from_backup, opened=opened, find_config=None
+        )
 
     def preview(self, source, existing, *, other_ensemble=False, **wishes):
         with self.stopped(**wishes).previewed(
@@ -80,8 +82,8 @@ class Server(Files):
 def server(tmp_path, monkeypatch):
     made = Server(tmp_path)
 
-    def native_file(path, *settings):
-        assert settings == (made.config.raw, tree_settings(made.config))
+    def native_file(path, find_config, settings):
+        assert settings == tree_settings(made.config)
         return nullcontext(path)
 
     monkeypatch.setattr(stopped, "seal_history", made.seal)

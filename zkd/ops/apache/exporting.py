@@ -32,7 +32,7 @@ from zkd.ops.apache.folders import EPOCH_FILES, ID_MAX, MYID, ApacheFolders, out
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.apache.source import apply_log, counted, load_snapshot
 from zkd.ops.local.replaying import passing_damage
-from zkd.ops.snapshots.reading import opened_snapshot
+from zkd.ops.snapshots.reading import FindConfig, opened_snapshot
 from zkd.plugins.trees import open_current, reading_tree, require_data
 from zkd.storage import database, identity
 from zkd.storage.apache.log_file import FOLDER, write_txn_log
@@ -262,10 +262,11 @@ def export(
     target_log: Path | None,
     my_id: int | None,
     progress: Progress,
+    find_config: FindConfig = lambda: None,
 ) -> Exported:
     """Write a server or a snapshot file for Apache ZooKeeper. Raises OperatorError."""
     write = _export if isinstance(source, Path) else passing_damage(source, _export)
-    return write(source, target, target_log, my_id, progress)
+    return write(source, target, target_log, my_id, progress, find_config)
 
 
 def _export(
@@ -274,9 +275,10 @@ def _export(
     target_log: Path | None,
     my_id: int | None,
     progress: Progress,
+    find_config: FindConfig,
 ) -> Exported:
     if isinstance(source, Path):
-        reading, where = _snapshot(source), source
+        reading, where = _snapshot(source, find_config), source
     else:
         try:
             require_data(source)
@@ -363,8 +365,8 @@ def _server(server: Config) -> Iterator[ExportSource]:
 
 
 @contextmanager
-def _snapshot(path: Path) -> Iterator[ExportSource]:
-    with opened_snapshot(path) as reader:
+def _snapshot(path: Path, find_config: FindConfig) -> Iterator[ExportSource]:
+    with opened_snapshot(path, find_config) as reader:
         yield ExportSource(
             reader.zxid,
             reader.digest or None,

@@ -22,12 +22,13 @@ from zkd import config as configuration
 from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.config import Config, holder, running
+from zkd.config.loader import examine
 from zkd.ops.client import addresses
 from zkd.ops.client.access import Access
-from zkd.ops.client.profile import Profile
+from zkd.ops.client.profile import Profile, named_profile
 from zkd.ops.client.text import checked
 from zkd.ops.local import listeners
-from zkd.ops.local.server_files import folders_of, has_tree, is_binary
+from zkd.ops.local.server_files import folders_of, has_tree, is_binary, is_configuration
 from zkd.storage.database import leaving_no_trace
 
 if TYPE_CHECKING:
@@ -47,6 +48,10 @@ class Target(Access):
 
     data: Path | None = None
     log_dir: Path | None = None
+    profile_file: str | None = None
+    """--profile, which is not read yet if the command line names files."""
+    format_file: Path | None = None
+    """--config of a command that reads a snapshot."""
 
     @property
     def is_named(self) -> bool:
@@ -316,6 +321,19 @@ class Target(Access):
         serve` starts in the current directory, and never the service."""
         return self.files_to_alter if self.is_named else configuration.load(None, {})
 
+    def format_config(self) -> Config | None:
+        """The configuration with the settings of snapshot formats: --config, or the CONFIG of this
+        server, or the CONFIG of the default server if this user can read it."""
+        if self.format_file is not None:
+            return _text_of(self.format_file)
+        if self.path is not None and is_configuration(self.path):
+            return self.files
+        with suppress(OperatorError, OSError):
+            profile = self.named or named_profile(self.profile_file) or Profile()
+            if (file := profile.config or _service_config()) is not None:
+                return _text_of(file)
+        return None
+
     def current_tree(self, warn: Callable[[str], None]) -> CurrentTree:
         """The tree with every change that the server has acknowledged; see `acknowledged_tree`."""
         from zkd.ops.local.acknowledged import acknowledged_tree
@@ -342,6 +360,11 @@ class Target(Access):
     def _profile(self) -> Profile:
         """The profile that was named. Unlike `profile`, it does not depend on the server."""
         return self.named or Profile()
+
+
+def _text_of(file: Path) -> Config:
+    """Load a CONFIG, also on a machine that lacks the server's files."""
+    return examine(file, text_only=True).valid_config(file)
 
 
 def _sockets_of(config: Config) -> Path:

@@ -40,7 +40,7 @@ def opened_tree(target: Target, warn: Callable[[str], None]) -> Iterator[Snapsho
                 with closing(target.current_tree(warn)) as tree:
                     yield tree
             else:
-                with opened_snapshot(given) as reader:
+                with opened_snapshot(given, target.format_config) as reader:
                     yield TreeSource(reader)
     except (apsw.Error, UnicodeDecodeError) as error:
         where, mend = str(given or target.files.data_dir), "check a server's files with `zkd check`"

@@ -31,6 +31,7 @@ from zkd.ops.client.text import NotSent
 from zkd.plugins import loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, Origin
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.configuration import plugin_config
 from zkd.tree.acl import SUPER, Identity
 
 
@@ -53,7 +54,7 @@ def explain(
         raise NotSent(f"why knows these operations: {', '.join(OPERATIONS)}")
     points = entry_points(group=ENTRY_POINT_GROUP)
     usable = [point for point in points if config or loader.source_of(point).shipped]
-    raw = config.raw if config else {}
+    raw = plugin_config(config, ("auth",)) if config else {}
     with closing(loader.gather(raw, ("auth",), usable, permissions=False)) as plugins:
         registry = AuthRegistry(plugins, raw)
         renamed = {

@@ -19,6 +19,7 @@ from zkd.config.servers import ServerLine
 from zkd.config.tls.contexts import Set, sets_of
 from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import check_plugins, with_contradictions
+from zkd.plugins.configuration import plugin_config
 from zkd.plugins.loader import check_required
 from zkd.storage.files import TREES
 
@@ -40,7 +41,7 @@ def examine_here(
     except OperatorError as error:  # a plugin that the file names is missing
         finding = Finding(Level.ERROR, error.where, error.what, error.where, error.mend, error.code)
         return replace(examined, config=None, findings=(*examined.findings, finding))
-    plugins = check_plugins(config.raw)
+    plugins = check_plugins(plugin_config(config))
     placed = (
         replace(finding, where=finding.where or examined.where.get(finding.key, ""))
         for finding in with_contradictions(config, plugins)

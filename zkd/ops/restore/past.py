@@ -23,7 +23,7 @@ from zkd.ops.backup.destination import configured_store
 from zkd.ops.client.target import Target
 from zkd.ops.local.histories import backup_history, history_store, server_history
 from zkd.ops.local.server_files import is_configuration
-from zkd.ops.snapshots.reading import opened_snapshot
+from zkd.ops.snapshots.reading import FindConfig, opened_snapshot
 from zkd.storage import identity
 from zkd.storage.repair.check import Progress
 from zkd.storage.repair.recovery import explained
@@ -89,6 +89,7 @@ class RestoreSource:
     from_backup: bool
     moment: Moment | None
     timeline: str | None
+    find_config: FindConfig = lambda: None
 
     @property
     def snapshot(self) -> Path | None:
@@ -115,7 +116,8 @@ class RestoreSource:
             if (path := self.snapshot) is not None:
                 mend = "use another snapshot, in zkd or apache format"
                 stack.enter_context(explained(path, mend))
-                reader = stack.enter_context(opened_snapshot(path, server))
+                opening = opened_snapshot(path, self.find_config, tree_settings(server))
+                reader = stack.enter_context(opening)
                 past = PastTree(reader, str(path), ensemble=ensemble_of(path, reader))
             else:
                 with self._history(server) as history:

@@ -79,7 +79,7 @@ class StoppedServer:
         is_replaced = existing is not ExistingData.KEEP_LOG
         if (snapshot := source.snapshot) is not None:
             renewal = self._with_archives(renewal) if is_replaced else renewal
-            with native_file(snapshot, server.raw, tree_settings(server)) as file:
+            with native_file(snapshot, source.find_config, tree_settings(server)) as file:
                 return self._write(file, existing, renewal, other_ensemble=other_ensemble), None
         _require_stopped(server, existing)
         with source.opened(server, ROOT, self.progress) as past:

@@ -34,6 +34,7 @@ from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.archive.space import volume_of
 from zkd.ops.snapshots.by_pages import write_by_pages
+from zkd.ops.snapshots.formats import formats_of
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.formats import ZkdFormat
@@ -166,13 +167,11 @@ def _check_output(output: Path) -> None:
 
 def _format(config: Config, name: str) -> SnapshotFormat:
     """The format of this name, from the plugins that are installed."""
-    plugins = loader.load(config.raw, "snapshot")
+    plugins = formats_of(config)
     formats = {plugin.item.name: plugin.item for plugin in reversed(plugins.snapshots)}
     if name in formats:
         return formats[name]
-    refusals = "; ".join(
-        f"{plugin.source} was rejected: {plugin.reason}" for plugin in plugins.refused
-    )
+    refusals = "; ".join(loader.unused(plugins))
     raise OperatorError(
         f"no plugin provides the snapshot format {name!r}" + (f" ({refusals})" if refusals else ""),
         "--format, or snapshot.format",
@@ -364,8 +363,7 @@ def _purge(
     if not on_disk.is_dir(folder):
         return {}
     if forms is None:
-        plugins = loader.load(config.raw, "snapshot")
-        forms = {plugin.item.name: plugin.item for plugin in plugins.snapshots}.values()
+        forms = {plugin.item.name: plugin.item for plugin in formats_of(config).snapshots}.values()
     there = {form.name: _whole(folder, form) for form in forms}
     volume = volume_of(config, FOLDER)  # what is free at this moment decides nothing
     room = config.snapshot_keep_share * (volume.total - volume.tree)

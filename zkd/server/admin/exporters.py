@@ -6,7 +6,6 @@ Before each retry, `stop` cleans up after the failed attempt.
 
 from __future__ import annotations
 
-import socket
 import threading
 import time
 from collections.abc import Sequence
@@ -14,48 +13,12 @@ from functools import partial
 from typing import Final
 
 from zkd.base.attempts import BACKGROUND
-from zkd.config import Config
-from zkd.config.logins import strangers_are_refused
-from zkd.plugins.api import (
-    INSTANCE,
-    LOGIN_REQUIRED,
-    SCRAPERS,
-    SERVER_ID,
-    MetricsExporter,
-    ReadMetrics,
-)
+from zkd.plugins.api import MetricsExporter, ReadMetrics
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 BACK_OFF_S: Final = 1.0
 BACK_OFF_MAX_S: Final = 60.0
-
-
-def exporter_settings(config: Config) -> dict[str, str]:
-    """The keys that are set, and the entries that tell an exporter which server it runs in."""
-    port = config.listen_port if config.listen_port > 0 else config.secure_listen_port
-    member = config.my_id if config.servers else None
-    instance = f"{socket.gethostname()}:{port}" + ("" if member is None else f"/{member}")
-    settings = {**config.raw, INSTANCE: instance}
-    return settings if member is None else settings | {SERVER_ID: str(member)}
-
-
-def access_settings(config: Config) -> dict[str, str]:
-    """The entries that tell an exporter who may read the metrics that contain names."""
-    is_closed = strangers_are_refused(config) or config.roles_required
-    settings = {LOGIN_REQUIRED: "true"} if is_closed else {}
-    if config.metrics_scrapers or (is_closed and _trusts_clients(config)):
-        settings[SCRAPERS] = ",".join(config.metrics_scrapers)
-    return settings
-
-
-def _trusts_clients(config: Config) -> bool:
-    """Whether the metrics port accepts the certificates of clients."""
-    if config.metrics_tls.trust_store_location is None:
-        return False
-    from zkd.config.tls.examine import share_a_ca  # only servers with TLS load cryptography
-
-    return share_a_ca(config.metrics_tls, config.client_tls)
 
 
 class ExporterRunner:

@@ -32,7 +32,7 @@ from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
-from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
+from zkd.server.admin.exporters import ExporterRunner
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.member_answers import Answering
 from zkd.server.admin.member_reports import MemberState
@@ -103,7 +103,7 @@ class Admin:
         registry.gauge_set("zkd_certificate_expiry_seconds", self.certificates.left)
         registry.gauge_set("zkd_revocation_list_expiry_seconds", self.certificates.lists_left)
         registry.gauge_set("zkd_revocation_problems", self.certificates.list_problems)
-        child.plugins.metrics.register(registry.read_set)
+        child.plugins.register(registry.read_set)
         self.sums = CounterTotals()
         self.queries = queries = ThreadQueries(self.bus, self._reply)
         config, log, sockets = self.config, self.log, lambda: child.runtime_dir
@@ -272,8 +272,7 @@ class Admin:
     def _load(self) -> None:
         """Import the configured plugins. This method runs in a thread."""
         try:
-            settings = exporter_settings(self.config) | access_settings(self.config)
-            loaded = self.child.plugins.load("admin", settings)
+            loaded = self.child.plugins.load("admin")
             self._loaded.put(loaded)
         except Exception as error:  # noqa: BLE001  the thread's main loop; raised in the process's
             self._loaded.put(error)
@@ -294,6 +293,8 @@ class Admin:
         loaded.faults.feed(self.metrics.registry.counter_set("zkd_plugin_faults_total").add)
         self.exporters = ExporterRunner(loaded.exporters, self.read_metrics, faults=loaded.faults)
         self.exporters.start()
+        self.traces.start()
+        self.child.plugins.include(lambda: [*self.traces.rows, *self.snapshots.rows])
         self._start_observers()
         self.log.info(
             "plugins.loaded",

@@ -7,6 +7,7 @@ Standard input: {"raw": the configuration's texts, ...} and a job. Standard outp
 |---|---|
 | "format", "committed", "by_hand", "scheduled" | what `zkd snapshot --json` prints |
 | "purge" | {"removed": paths} |
+| "plugins" | {"plugins": the packed rows of zkd/plugins/states.py} |
 | "verify": a path; "other_ensemble" | {"zxid"} |
 | "restore": a path; "runtime_dir", "delete_ephemerals" | what `put_back` returns |
 """
@@ -34,7 +35,9 @@ from zkd.base.system.priority import lower_priority
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.replaying import passing_damage
+from zkd.ops.snapshots.formats import formats_of
 from zkd.ops.snapshots.taking import purge, take
+from zkd.plugins import inventory, states
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.snapshots.snapshot import ensemble_of, opened, require_related
@@ -95,6 +98,8 @@ def main() -> int:
             request = Request(config, ROOT, False, True, job["delete_ephemerals"])
             with _unpacked(Path(job["restore"]), config) as (wanted, scratch):
                 answer = put_back(wanted, request, Path(job["runtime_dir"]), scratch)
+        elif "plugins" in job:
+            answer = {"plugins": list(map(states.packed, inventory.rows_of(formats_of(config))))}
         elif "purge" in job:
             answer = {"removed": [str(path) for path in purge(config)]}
         else:

@@ -2,6 +2,9 @@
 
 Snapshots are taken one at a time, each by a short-lived process (`snapshot_child.py`) that reads
 while the server runs. A plugin may block there, and its memory is freed when it exits.
+
+Only that process imports third-party formats. It is therefore also started to report their state:
+at the start, after a snapshot, after a change of their settings, and while one of them is refused.
 """
 
 from __future__ import annotations
@@ -14,16 +17,19 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from zkd.base import on_disk
+from zkd.base.attempts import cause_of
 from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
 from zkd.config import Config, keys
 from zkd.config.derived import rank_among_members
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
+from zkd.plugins import inventory, loader, states
+from zkd.plugins.guard import PluginFaults
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
@@ -37,7 +43,9 @@ over HTTP."""
 BEHIND_S: Final = 30.0
 """How long a member may take to log what the ensemble has committed."""
 RETRY_S: Final = 60.0
-"""The pause after a failed snapshot."""
+"""The pause after a failed snapshot, and after a plugin was refused."""
+LISTING_LIMIT_S: Final = 120.0
+"""The time for the process that only loads the plugins. It has a low priority on a busy machine."""
 
 
 class Snapshots:
@@ -60,6 +68,12 @@ class Snapshots:
         self._one = threading.Lock()
         self._ending = threading.Event()
         self._child: subprocess.Popen[str] | None = None
+        self.rows: Sequence[states.PluginRow] = ()
+        """The state of the snapshot plugins; empty until it is known."""
+        self._faults = PluginFaults()
+        self._listed_with: object = None
+        """The settings that `rows` are about; None if `rows` may be outdated."""
+        self._listed_at = -math.inf
         for left in config.data_dir.glob(LEFT):
             shutil.rmtree(left) if on_disk.is_dir(left) else left.unlink()
 
@@ -78,6 +92,8 @@ class Snapshots:
                 self._failed()
                 self._log.error("snapshot.failed", **error.fields())
                 raise
+            finally:
+                self._listed_with = None
         self._log.info("snapshot.taken", **taken)
         return taken
 
@@ -89,24 +105,35 @@ class Snapshots:
         answers = self._queries.wait(Statistics()).by_name.values()
         return max((answer.get("applied", 0) for answer in answers), default=0)
 
-    def _run(self, job: dict[str, Any]) -> dict[str, Any]:
-        """Run a job in a child process, and return its result. Raises OperatorError.
-
-        The job is sent through a pipe, because the configuration may hold secrets and `ps` shows
-        arguments. `raw` lacks the server lines, so `standaloneEnabled` is left out. The keys for
-        purging get their present values, which a reload may have changed.
-        """
+    def _raw(self) -> dict[str, str]:
+        """Return the configuration for a child process. It lacks the server lines, so
+        `standaloneEnabled` is left out. The keys for snapshots get their present values, which a
+        reload may have changed."""
         raw = {key: text for key, text in self._config.raw.items() if key != "standaloneEnabled"}
         for key in keys.TABLE:
             if key.reloadable and key.name.startswith(("autopurge.", "snapshot.keep.")):
                 raw[key.name] = key.kind.show(getattr(self._config, key.attribute))
-        text = json.dumps({"raw": raw, **job})
+        return raw | {"snapshot.format": self._config.snapshot_format}
+
+    def _run(self, job: dict[str, Any], limit_s: float | None = None) -> dict[str, Any]:
+        """Run a job in a child process, and return its result. Raises OperatorError.
+
+        The job is sent through a pipe, because the configuration may hold secrets and `ps` shows
+        arguments.
+        """
+        text = json.dumps({"raw": self._raw(), **job})
         pipe = subprocess.PIPE
         command = [sys.executable, "-m", CHILD]
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as child:
             self._child = child
-            output, _ = child.communicate(text)
-            self._child = None
+            try:
+                output, _ = child.communicate(text, limit_s)
+            except subprocess.TimeoutExpired:
+                child.kill()
+                what = f"the snapshot process did not answer within {limit_s:g} s"
+                raise OperatorError(what) from None
+            finally:
+                self._child = None
         try:
             answer: dict[str, Any] = json.loads(output)
         except ValueError:
@@ -179,6 +206,36 @@ class Snapshots:
         if self._child is not None:
             self._child.terminate()
 
+    # -- the state of the plugins --------------------------------------------------------------
+
+    def _list_plugins_if_due(self) -> None:
+        settings = self._config.plugin_settings, self._config.snapshot_format
+        is_refused = any(row.is_problem for row in self.rows)
+        is_retry = is_refused and time.monotonic() - self._listed_at >= RETRY_S
+        if settings != self._listed_with or is_retry:
+            self._listed_with = settings
+            self.rows = self._list_plugins()
+            self._listed_at = time.monotonic()
+
+    def _list_plugins(self) -> list[states.PluginRow]:
+        """Return the state of the snapshot plugins. The built-in ones need no process."""
+        raw = self._raw()
+        if not (foreign := loader.third_party(raw, "snapshot")):
+            return inventory.rows_of(loader.gather(raw, ("snapshot",), faults=self._faults))
+        try:
+            with self._one:
+                listed = self._run({"plugins": True}, LISTING_LIMIT_S)["plugins"]
+            rows = [states.unpacked(key) for key in listed]
+        except (OperatorError, OSError) as error:
+            if self._ending.is_set():
+                return []
+            reason = f"the snapshot plugins cannot be loaded: {cause_of(error)}"
+            rows = [inventory.row_of(source, "refused", (), reason) for source in foreign]
+        for row in rows:
+            if row.is_problem:
+                self._faults.report(row.source, "import", f"is not used: {row.reason}")
+        return rows
+
     # -- by a schedule -------------------------------------------------------------------------
 
     def run(self) -> None:
@@ -186,7 +243,9 @@ class Snapshots:
         main loop."""
         failed_at = -RETRY_S
         purged_at = -math.inf
+        self._list_plugins_if_due()
         while not self._ending.wait(LOOK_EVERY_S):
+            self._list_plugins_if_due()
             purge_s = self._config.autopurge_purge_interval / 1000
             if purge_s and time.monotonic() - purged_at >= purge_s:
                 purged_at = time.monotonic()

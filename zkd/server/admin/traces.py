@@ -3,7 +3,8 @@
     front-end -- TRACES --> main loop -- QUERY --> peer, storage
                                       -- queue --> thread: the plugin
 
-The plugin is imported at the first sample, so a server without traces does not need its packages.
+The plugin is imported at the start if the configuration selects it. Otherwise it is imported at the
+first sample after a reload, so a server without traces does not need its packages.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ from typing import Any, Final
 from zkd.base import budget
 from zkd.base.bus.open_queries import OpenQuery
 from zkd.base.bus.queries import Query, Statistics
-from zkd.base.system.priority import in_background
+from zkd.base.system.priority import lower_priority
 from zkd.config import Config
-from zkd.plugins import loader
+from zkd.plugins import inventory, loader, states
 from zkd.plugins.api import TraceExporter
+from zkd.plugins.configuration import plugin_config
 from zkd.plugins.guard import Imports, described
-from zkd.server.admin.exporters import exporter_settings
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import TracedRequest, spans_of
@@ -42,7 +43,7 @@ Ask = Callable[[Query, Sequence[str], Callable[[OpenQuery], None]], None]
 
 
 class TraceRunner:
-    """The traces of one server. `take` is for the main thread, `stop` for any."""
+    """The traces of one server. `start` and `take` are for the main thread, `stop` for any."""
 
     def __init__(
         self, config: Config, log: Log, registry: Metrics, ask: Ask, imports: Imports | None = None
@@ -60,15 +61,26 @@ class TraceRunner:
         room = budget.ADMIN_QUEUE.of(config.memory_budget)
         self._queued_max = min(QUEUED_MAX, room // SAMPLE_BYTES)
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=in_background(self._run), name="traces", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="traces", daemon=True)
         self._is_failing = False
+        self._has_samples = False
+        self._woken = threading.Event()
+        self.rows: Sequence[states.PluginRow] = ()
+        """The state of the trace plugins; empty while one is first imported."""
+
+    def start(self) -> None:
+        """Start the thread, unless it has been started."""
+        if self._thread.ident is None:
+            self._thread.start()
 
     def take(self, rows: Sequence[tuple[Any, ...]]) -> None:
         """Take the samples of a TRACES message."""
-        if self._thread.ident is None:
+        if not self._has_samples:
             for reason in ("queue", "export"):  # each thread then changes only its own key
                 self._dropped.add(reason, 0)
-            self._thread.start()
+            self._has_samples = True
+            self._woken.set()
+            self.start()
         samples = [TracedRequest._make(row) for row in rows]
         for sample in samples:
             if not sample.is_write:
@@ -80,6 +92,7 @@ class TraceRunner:
     def stop(self, timeout_s: float) -> None:
         """Export the queued traces and stop, within a time limit."""
         self._stopping.set()
+        self._woken.set()
         if self._thread.is_alive():
             self._thread.join(timeout_s)
 
@@ -98,9 +111,15 @@ class TraceRunner:
     # -- the thread ----------------------------------------------------------------------------
 
     def _run(self) -> None:
-        config = {**exporter_settings(self._config), "trace.exporter": self._config.trace_exporter}
-        plugins = loader.load(config, "traces", limit_s=IMPORT_LIMIT_S, imports=self._imports)
-        plugins.faults.feed(self._faults.add)
+        config = plugin_config(self._config, loader.KINDS_OF_ROLE["traces"])
+        if not any(name.startswith("traces.") for name in loader.named(config)):
+            self._load(config)  # imports nothing, and finds the keys of missing plugins
+            self._woken.wait()
+            if not self._has_samples:
+                return
+            config = plugin_config(self._config, loader.KINDS_OF_ROLE["traces"])
+        lower_priority()
+        plugins = self._load({**config, "trace.exporter": self._config.trace_exporter})
         exporters = [loaded.item for loaded in plugins.tracers]
         is_last = False
         while not is_last:
@@ -108,6 +127,12 @@ class TraceRunner:
             self._export(exporters)
             while len(self._queue) >= (1 if is_last else BATCH_MAX):
                 self._export(exporters)
+
+    def _load(self, config: Mapping[str, str]) -> loader.PluginSet:
+        plugins = loader.load(config, "traces", limit_s=IMPORT_LIMIT_S, imports=self._imports)
+        plugins.faults.feed(self._faults.add)
+        self.rows = inventory.rows_of(plugins)
+        return plugins
 
     def _export(self, exporters: Sequence[TraceExporter]) -> None:
         """Give one batch to the exporters. It is dropped if one of them raises."""

@@ -49,7 +49,7 @@ class Parts:
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
         )
         plugins.faults.feed(self.metrics.counter_set("zkd_plugin_faults_total").add)
-        child.plugins.metrics.register(self.metrics.read_set)
+        child.plugins.register(self.metrics.read_set)
         self.sessions = sessions
         self.validator = Validator(config, self.log, registry, sessions, self.metrics)
         child.on_reload = self.validator.reloaded

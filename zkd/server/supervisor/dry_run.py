@@ -23,6 +23,7 @@ from zkd.ops.local import data_folders
 from zkd.ops.local.units import STATE
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.configuration import plugin_config
 from zkd.server.frontend.logins.authenticator import required_schemes
 from zkd.server.frontend.ports import tls
 from zkd.server.peer import session_passwords
@@ -209,8 +210,9 @@ def _session_key(config: Config) -> None:
 
 
 def _client_logins(config: Config) -> None:
-    with closing(loader.load(config.raw, "peer")) as plugins:  # an audit sink would create files
-        auth = AuthRegistry(plugins, config.raw)
+    settings = plugin_config(config, ("auth",))
+    with closing(loader.load(settings, "peer")) as plugins:  # an audit sink would create files
+        auth = AuthRegistry(plugins, settings)
         required_schemes(config, auth)
         if serves_tls(config):
             tls.require_provider(config, auth)

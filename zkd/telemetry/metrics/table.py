@@ -101,6 +101,7 @@ _HIDDEN: Final = (
         "proposal_size", MetricType.SIZES, "p", "of proposals, in bytes (leader only)", hidden=True
     ),
     Spec("zkd_failing_tasks", MetricType.GAUGE_SET, "a", "by their sentences", hidden=True),
+    Spec("zkd_plugin_states", MetricType.GAUGE_SET, "fpa", "by their rows", hidden=True),
     Spec("zkd_provider_counts_total", MetricType.COUNTER_SET, "fpa", "of providers", hidden=True),
     Spec("zkd_provider_gauges", MetricType.GAUGE_SET, "fpa", "of auth providers", hidden=True),
     Spec("zkd_provider_troubles", MetricType.GAUGE_SET, "fpa", "by their sentences", hidden=True),

@@ -13,10 +13,12 @@ from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.attempts import Attempts
+from zkd.base.attempts import Attempts, public
 from zkd.base.errors import NO_REASON, Reason
+from zkd.base.escape import visible
 from zkd.base.releases import UPGRADE_NEXT
 from zkd.base.units import duration, size
+from zkd.plugins.states import rows_in
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.reasons import LATE, LEADER_ONLY, OWN_FAILURES, STALE, STEPS, Complaint
 
@@ -76,6 +78,7 @@ _PAGES: Final = {
     "data_put_aside": "repair.md",
     "diverged": "repair.md",
     "task_failing": "admin.md",
+    "plugin_not_running": "diagnosis.md",
     "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",
     "unlisted_server": "sasl.md",
@@ -161,7 +164,7 @@ class Symptoms:
 def problems(symptoms: Symptoms) -> list[Problem]:
     """Return all problems that the symptoms show, the critical ones first."""
     rules = (_of_service, _of_data, _of_logins, _of_resources, _of_backups, _of_audit,
-             _of_tasks, _of_limits, _of_load)  # fmt: skip
+             _of_plugins, _of_tasks, _of_limits, _of_load)  # fmt: skip
     found = [problem for rule in rules for problem in rule(symptoms)]
     return sorted(found, key=lambda problem: problem.severity != CRITICAL)
 
@@ -369,6 +372,15 @@ def _of_audit(seen: Symptoms) -> Iterator[Problem]:
         if count:
             text = f"The audit sink {sink} has lost {count:,.0f} events since startup."
             yield Problem(WARNING, "audit_dropped", text, action, "audit-log")
+
+
+def _of_plugins(seen: Symptoms) -> Iterator[Problem]:
+    action = "Run `zkd plugins` on its host. Repair the plugin, or list it in `plugins.disabled`."
+    for row in rows_in(seen.metrics):
+        if row.is_problem:
+            reason = row.reason if seen.shows_paths else public(row.reason)
+            text = visible(f"The plugin {row.plugin} is not running: {reason}.")
+            yield Problem(WARNING, "plugin_not_running", text, action, None)
 
 
 def _of_tasks(seen: Symptoms) -> Iterator[Problem]:

@@ -14,6 +14,7 @@ from tests.harness.waiting import until
 from zkd.base.jute.protocol import Err
 from zkd.config import load
 from zkd.plugins import loader
+from zkd.plugins.guard import Provenance
 from zkd.server.admin import traces
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import TracedRequest, spans_of
@@ -47,7 +48,8 @@ def test_only_system_errors_are_failures_and_names_stay_text() -> None:
 def runner(
     folder: Path, monkeypatch: pytest.MonkeyPatch, export: Callable[..., object]
 ) -> tuple[traces.TraceRunner, Metrics, Mock]:
-    plugins = loader.PluginSet(tracers=[SimpleNamespace(item=SimpleNamespace(export=export))])
+    exporter = SimpleNamespace(name="test", export=export)
+    plugins = loader.PluginSet(tracers=[loader.Loaded(Provenance("traces.test", "", ""), exporter)])
     monkeypatch.setattr(loader, "load", lambda config, role, **_: plugins)
     monkeypatch.setattr(traces, "EXPORT_EVERY_S", 0.01)
     metrics, log = Metrics(), Mock()

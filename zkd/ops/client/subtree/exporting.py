@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sized
 from contextlib import contextmanager, suppress
@@ -21,6 +22,8 @@ from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, is_keeper, subtree, total_of
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
+from zkd.ops.local.server_files import is_configuration
+from zkd.plugins import loader
 from zkd.plugins.api import SnapshotNode
 from zkd.tree import acl, ephemeral, stat
 from zkd.tree.paths import SYSTEM, is_below
@@ -98,7 +101,11 @@ def names_files(target: Target) -> bool:
         return False
     if on_disk.is_dir(path):
         return path.name != target.given or any(path.glob("*.db"))
-    return target.data is not None or target.stored is not None
+    if target.data is not None or target.stored is not None:
+        return True
+    # A plugin's format can be text.
+    is_text = os.access(path, os.R_OK) and on_disk.is_file(path) and not is_configuration(path)
+    return is_text and bool(target.format_file or loader.third_party({}, "snapshot"))
 
 
 @contextmanager

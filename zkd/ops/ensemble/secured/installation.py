@@ -50,6 +50,7 @@ from zkd.ops.local import listeners, units
 from zkd.ops.local.first_directories import put_data_aside
 from zkd.ops.local.processes import folder_of_server
 from zkd.plugins.checking import check_plugins, with_contradictions
+from zkd.plugins.configuration import plugin_config
 from zkd.storage import identity
 from zkd.storage.files import PERMIT_NAME, is_locked
 from zkd.zab.quorum import verifier_of
@@ -111,7 +112,7 @@ def install(
         ):
             say(text)
         config = configuration.load(member.config)
-        for finding in with_contradictions(config, check_plugins(config.raw)):
+        for finding in with_contradictions(config, check_plugins(plugin_config(config))):
             say(str(finding))
         process = None
         if is_update and is_locked(member.data_dir):

@@ -27,6 +27,7 @@ from zkd.ops.ensemble.secured.directory import checked, read_text, reporting, sh
 from zkd.ops.ensemble.secured.handover import make_directory, set_access
 from zkd.plugins import loader
 from zkd.plugins.checking import check_plugins
+from zkd.plugins.configuration import plugin_config
 
 _FOR_THE_SERVER: Final = (
     names.CA_CERTIFICATE, names.SERVER_CERTIFICATE, names.USERS_FILE, names.SESSION_KEY,
@@ -93,7 +94,7 @@ def read(source: Path) -> MemberFiles:
 def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: Path) -> None:
     """Raise OperatorError if a login plugin is missing or has a wrong setting, because the server
     would not start. `places` maps the future path of each file to its present path."""
-    raw = {key: str(places.get(value, value)) for key, value in config.raw.items()}
+    raw = {key: str(places.get(value, value)) for key, value in plugin_config(config).items()}
     wanted = {".".join(key.split(".")[1:3]) for key in raw if key.startswith("plugin.auth.")}
     if missing := sorted(wanted - {plugin.source.plugin for plugin in loader.installed(raw)}):
         raise OperatorError(

@@ -45,7 +45,7 @@ class Reporters:
     ) -> None:
         config, registry = child.config, metrics.registry
         metrics.count_faults(plugins.faults)
-        child.plugins.metrics.register(registry.read_set)
+        child.plugins.register(registry.read_set)
         self.metrics = metrics
         self.counters = counters = Counters()
         self.commit_metrics = CommitMetrics(registry, sampling=config.metrics_sampling)
