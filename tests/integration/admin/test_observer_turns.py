@@ -55,7 +55,7 @@ FEED = """
                 for change in commit.changes
                 if change.path
             ]
-            self.note(changes=changes)
+            self.note(changes=changes, last=batch[-1].zxid)
 
         def on_gap(self, after, upto, reason):
             self.note(changes=[], gap=reason)
@@ -199,11 +199,13 @@ def test_a_member_that_has_lost_its_turn_delivers_nothing(store: Store):
         client = ensemble.client()
         first = confirmed(store, client, "/a")
         with still(ensemble.servers[first], "admin"):
+            frozen_at = client.set("/", b"").mzxid
             assert confirmed(store, client, "/b") != first
         log = ensemble.servers[first].log
         until(lambda: "observer.turn_ends observer=feed" in log.read_text())
+        assert max(call["last"] for call in store.calls() if call["server"] == first) < frozen_at
         confirmed(store, client, "/c")
-        assert (store.paths(), store.gaps()) == (["/a", "/b", "/c"], [])
+        assert (store.paths(), store.gaps()) == (["/a", "/", "/b", "/c"], [])
 
 
 def test_a_member_that_cannot_reach_the_store_stands_aside(store: Store):
