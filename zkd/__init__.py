@@ -9,6 +9,10 @@ __version__ = "1.3.0"
 COMPILED = os.access(f"{__path__[0]}__mypyc{machinery.EXTENSION_SUFFIXES[0]}", os.F_OK)
 """Whether this process uses the compiled modules. hatch_build.py puts their library there last."""
 
+PLUGIN_DIRECTORY = os.path.join(sys.prefix, "lib", "zkd-plugins")  # noqa: PTH118  pathlib is slow to import
+"""Where `zkd install-plugins` installs. The path has no version of Python, so that it stays valid
+after an upgrade. It is searched last, so that no library in it replaces one of zkd's."""
+
 
 def _sources_only(folder: str) -> machinery.FileFinder:
     """A process that starts as plain Python stays so, and so do its forks.
@@ -23,3 +27,5 @@ def _sources_only(folder: str) -> machinery.FileFinder:
 
 if not COMPILED:
     sys.path_hooks.insert(0, _sources_only)
+if os.access(PLUGIN_DIRECTORY, os.F_OK):
+    sys.path.append(PLUGIN_DIRECTORY)

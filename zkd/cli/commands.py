@@ -37,6 +37,7 @@ TABLE = {
     "serve": Subcommand("commands", "Run a server in the foreground."),
     "init": Subcommand("init", "Create a server's directories and myid file."),
     "install-service": Subcommand("install_service", "Install a systemd service for a server."),
+    "install-plugins": Subcommand("install_plugins", "Install or remove plugins."),
     "reload": Subcommand("reload", "Reload a server (used by systemctl reload)."),
     "container": Subcommand("container", "Run a server configured by environment variables."),
     "config": Subcommand("config", "Check and explain a configuration file."),
@@ -83,7 +84,9 @@ TABLE = {
 }
 
 GROUPS = {
-    "Set up and run": ("serve", "init", "config", "install-service", "container", "plugins"),
+    "Set up and run": (
+        "serve", "init", "config", "install-service", "container", "plugins", "install-plugins",
+    ),
     "Ensembles and security": ("ensemble", "leader", "shed", "tls", "users"),
     "Read and change znodes": ("shell", "undo", "subtree", "cp", "du", "sql"),
     "Monitor and diagnose": (
@@ -103,8 +106,8 @@ _WITH_SUBCOMMANDS = (
     "config", "container", "doctor", "ensemble", "leader", "log", "subtree", "tls", "users",
 )  # fmt: skip
 _SHARE_THE_TERMINAL = frozenset({
-    "container", "ensemble", "install-service", "migrate", "requests", "serve", "shell", "top",
-    "--follow", "-f",
+    "container", "ensemble", "install-plugins", "install-service", "migrate", "requests", "serve",
+    "shell", "top", "--follow", "-f",
 })  # fmt: skip
 """The commands and options that wait for events or input, or run other programs. Their first output
 ends the sign of life."""

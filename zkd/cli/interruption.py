@@ -32,6 +32,7 @@ _STATE: Final = {
     "cp": "the znodes that were copied remain; delete the copy before you repeat the command",
     "subtree import": "the znodes that were written remain; repeat the command to finish",
     "import": f"the server {_OLD_OR_NEW}",
+    "install-plugins": "either the previous plugins or all of the new plugins are installed",
     "restore": f"a stopped server {_OLD_OR_NEW}; a running server keeps the writes so far, so "
     "repeat the command with a zxid or a time, not an age",
     "undo": "nothing is written before the confirmation; later writes remain, so repeat the "

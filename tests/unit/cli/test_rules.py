@@ -42,9 +42,9 @@ COMMANDS = {name: one for name, one in EVERYTHING.items() if not isinstance(one,
 
 WITHOUT_A_SERVER = {
     "config keys", "config sample", "container health", "container prepare", "container run",
-    "ensemble create", "ensemble install", "help", "init", "install-service", "reload", "serve",
-    "snapshot compare", "tls init", "tls renew", "users add", "users list", "users remove",
-    "plugins new", "version",
+    "ensemble create", "ensemble install", "help", "init", "install-plugins", "install-service",
+    "reload", "serve", "snapshot compare", "tls init", "tls renew", "users add", "users list",
+    "users remove", "plugins new", "version",
 }  # fmt: skip
 """They work only on the files or variables that they are given."""
 WITH_A_SERVER = sorted(COMMANDS.keys() - WITHOUT_A_SERVER)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import os
 import pwd
-import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -100,8 +99,8 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
         raise OperatorError(
             f"the settings need the plugin {missing[0]}, which is not installed on this machine",
             str(where),
-            f"install it as its README says, with `{sys.executable} -m pip install`, and run this "
-            "command again; nothing has been changed",
+            "install it with `zkd install-plugins`, and run this command again; nothing has been "
+            "changed",
             code="plugin_missing",
         )
     if not wanted:
