@@ -5,6 +5,8 @@
   become: true
   gather_facts: false
   any_errors_fatal: true
+  vars:
+    wheel: '[^:]*\.whl$'  # a path, not a URL
   tasks:
     - name: Check the variables
       ansible.builtin.assert:
@@ -12,11 +14,38 @@
         fail_msg: Specify the package with -e zkd_deb=FILE, and set zkd_id for each host in the inventory.
         quiet: true
 
+    - name: Check the list of plugins
+      ansible.builtin.assert:
+        that: zkd_plugins | default([]) is not string
+        fail_msg: >-
+          zkd_plugins must be a list. On the command line, write -e '{"zkd_plugins": ["NAME"]}'.
+        quiet: true
+
     - name: Copy the package
       ansible.builtin.copy:
         src: "{{ zkd_deb }}"
         dest: /var/cache/zkd.deb
         mode: "644"
+      register: zkd_package
+
+    - name: Copy the plugins' wheels
+      ansible.builtin.copy:
+        src: "{{ item }}"
+        dest: /var/cache/zkd-wheels/
+        mode: "644"
+      loop: "{{ zkd_plugins | default([]) | select('match', wheel) }}"
+      register: zkd_wheels
+
+    # The stamp is a file whose name changes with the list, a wheel or the package.
+    - name: Prepare the plugins' installation
+      ansible.builtin.set_fact:
+        zkd_requirements: "{{ copies | map(attribute='dest') | list + names }}"
+        zkd_stamp: >-
+          /usr/lib/zkd/lib/zkd-plugins/.playbook-{{
+          [names, copies | map(attribute='checksum') | list, zkd_package.checksum] | to_json | hash }}
+      vars:
+        copies: "{{ zkd_wheels.results | default([]) }}"
+        names: "{{ zkd_plugins | default([]) | reject('match', wheel) | list }}"
 
     - name: Check for a server ID
       ansible.builtin.stat:
@@ -31,6 +60,14 @@
           ansible.builtin.apt: &package
             deb: /var/cache/zkd.deb
             policy_rc_d: 101
+
+        - name: Install the initial plugins
+          ansible.builtin.shell: &plugins
+            cmd: >-
+              zkd install-plugins --replace -- {{ zkd_requirements | map('quote') | join(' ') }}
+              && touch {{ zkd_stamp }}
+            creates: "{{ zkd_stamp }}"
+          when: zkd_plugins is defined
 
         - name: Write the initial configuration
           ansible.builtin.template:
@@ -70,6 +107,10 @@
     - name: Upgrade the package
       ansible.builtin.apt: *package
 
+    - name: Install the plugins
+      ansible.builtin.shell: *plugins
+      when: zkd_plugins is defined
+
     - name: Write the configuration
       ansible.builtin.template:
         src: zoo.cfg.j2
@@ -82,10 +123,16 @@
     # dpkg writes zkd.list at each installation.
     - name: Check for changes since the server started
       ansible.builtin.shell: >-
-        find /etc/zkd/zoo.cfg /var/lib/dpkg/info/zkd.list
-        -newerct "$(systemctl show --timestamp=us+utc -P ExecMainStartTimestamp zkd)"
+        find /etc/zkd/zoo.cfg /var/lib/dpkg/info/zkd.list $(ls -d /usr/lib/zkd/lib/zkd-plugins 2>/dev/null)
+        -maxdepth 0 -newerct "$(systemctl show --timestamp=us+utc -P ExecMainStartTimestamp zkd)"
       register: newer
       changed_when: false
+
+    # An unchanged file can need a plugin that is now missing, or that was compiled for another Python.
+    - name: Check that the server can start
+      ansible.builtin.command: zkd config check /etc/zkd/zoo.cfg
+      changed_when: false
+      when: newer.stdout != ''
 
     - name: Restart the server
       ansible.builtin.systemd:

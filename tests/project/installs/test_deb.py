@@ -16,13 +16,13 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.project.installs.hosts import APT, PYTHON, as_installed, build, network, put, shell
+from tests.project.installs.wheels import badge, wheel
 from tests.project.systemd.machine import ROOT, Machine, machine
 from zkd import __version__
 
@@ -32,26 +32,6 @@ pytestmark = [
 ]
 
 OLDER = "0.0.1"
-PLUGIN = """
-from zkd.plugins.api import AuthProvider, hookimpl
-
-class Provider(AuthProvider):
-    scheme = "badge"
-    is_authenticated = True
-
-    def authenticate(self, data, origin):
-        return [(self.scheme, data.decode())]
-
-    def is_valid(self, acl_id):
-        return True
-
-    def matches(self, identity_id, acl_id):
-        return identity_id == acl_id
-
-@hookimpl
-def zkd_auth_providers(config):
-    return [Provider()]
-"""
 # Ansible's ssh: the last two arguments are the host and the command.
 SSH = """#!/bin/bash
 exec nsenter --target "$(cat "$(dirname "$0")/${@: -2:1}.pid")" --all \\
@@ -87,19 +67,10 @@ def version(booted: Machine, port: int = 2181) -> str:
     return re.search(r"zkd\D*(\d+(\.\w+)+)", answer)[1]
 
 
-def plugin_wheel(folder: Path) -> Path:
-    wheel = folder / "badge-1-py3-none-any.whl"
-    files = {
-        "METADATA": "Metadata-Version: 2.1\nName: badge\nVersion: 1\nRequires-Dist: zkd-server\n",
-        "WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-        "entry_points.txt": "[zkd.plugins]\nauth.badge = badge\n",
-        "RECORD": "",
-    }
-    with zipfile.ZipFile(wheel, "w") as archive:
-        archive.writestr("badge.py", PLUGIN)
-        for name, text in files.items():
-            archive.writestr(f"badge-1.dist-info/{name}", text)
-    return wheel
+def logs_in_by_badge(booted: Machine) -> bool:
+    """Whether the running server accepts a login and an ACL with the scheme of the plugin."""
+    command = "zkd shell -a badge:ann create -e -s /private x badge:ann:cdrwa"
+    return shell(booted, f"{command} >&2 && echo yes || true") == "yes"
 
 
 @pytest.mark.needs("debhelper")
@@ -150,7 +121,8 @@ def test_the_package_is_installed_upgraded_removed_and_purged(
         assert json.loads(sh("zkd version --json"))["manual"] == sh(f"realpath {manual}")
         assert "_ZKD_COMPLETE" in sh("cat /usr/share/bash-completion/completions/zkd")
 
-        sh(f"/usr/lib/zkd/bin/pip install --no-index {put(booted, plugin_wheel(tmp_path))}")
+        wheels = " ".join(put(booted, one) for one in badge(tmp_path))
+        sh(f"umask 027; zkd install-plugins {wheels}")
         sh("echo authProvider.1=plugin:badge >> /etc/zkd/zoo.cfg")
         second = "dataDir=/var/lib/zkd/b\nclientPort=2182\nadmin.enableServer=false"
         sh(f"echo '{second}' > /etc/zkd/b.cfg; systemctl enable --now zkd@b")
@@ -160,7 +132,7 @@ def test_the_package_is_installed_upgraded_removed_and_purged(
         assert (len(starts(booted)), len(starts(booted, "zkd@b"))) == (2, 2)
         assert sh("zkd shell get /kept") == "yes"
         assert "plugin:badge" in sh("cat /etc/zkd/zoo.cfg")
-        sh("zkd shell create /private x badge:ann:cdrwa")  # an unknown scheme would be refused
+        assert logs_in_by_badge(booted)
         assert sh("dpkg --verify zkd || true").split()[-2:] == ["c", "/etc/zkd/zoo.cfg"]
         assert sh("ls -d /usr/lib/zkd/lib/*/site-packages/zkd_server-* | wc -l") == "1"
         compiled = json.loads(sh("zkd version --json"))["compiled"]
@@ -225,15 +197,29 @@ def test_a_host_without_the_right_python_is_refused_and_stays_as_it_is(
         assert (version(booted), len(starts(booted))) == (OLDER, 1)
 
 
-def test_an_upgrade_names_the_plugins_of_another_python(newer: Path, tmp_path: Path) -> None:
+def test_an_upgrade_keeps_the_plugins_of_another_python(newer: Path, tmp_path: Path) -> None:
+    """The manual of 1.3.0 installs plugins by pip, into the directory of that package's Python."""
     (tmp_path / "root").mkdir()
     with machine(tmp_path / "root") as booted:
-        package, pip = put(as_installed(booted), newer), "/usr/lib/zkd/bin/pip"
+        package = put(as_installed(booted), newer)
         assert "plugins" not in shell(booted, f"{APT} install {package} 2>&1")
-        old, wheel = "/usr/lib/zkd/lib/python3.11", put(booted, plugin_wheel(tmp_path))
-        shell(booted, f"{pip} install --no-index --no-deps --target {old}/site-packages {wheel}")
-        said = shell(booted, f"{APT} reinstall {package} 2>&1")
-        assert re.search(f"plugins and libraries: badge-1\\s+.*{pip}.*{old}", said), said
+        old = "/usr/lib/zkd/lib/python3.11"
+
+        def upgrade_with(*wheels: Path) -> str:
+            for one in wheels:
+                shell(booted, f"python3 -m zipfile -e {put(booted, one)} {old}/site-packages")
+            return shell(booted, f"{APT} reinstall {package} 2>&1")
+
+        assert not logs_in_by_badge(booted)
+        said = upgrade_with(*badge(tmp_path), wheel(tmp_path, "fast", tag="cp311-cp311-any"))
+        assert logs_in_by_badge(booted)
+        assert re.search(r"package:\s+fast 1 is not supported.*\s+Run .* --replace", said), said
+        shell(booted, f"test ! -e {old}; zkd install-plugins --replace /tmp/badge*.whl")
+
+        said = upgrade_with(wheel(tmp_path, "late"))
+        assert re.search(f"libraries: late-1\\s+.*zkd install-plugins.*{old}", said), said
+        assert "may not work" not in said
+        assert logs_in_by_badge(booted)
 
 
 @pytest.mark.parametrize(
@@ -288,39 +274,41 @@ def three_machines(folder: Path) -> Iterator[list[Machine]]:
         yield list(machines.values())
 
 
+def play(folder: Path, package: Path, **variables: object) -> subprocess.CompletedProcess[str]:
+    """Run the playbook on the machines that `three_machines` has made in `folder`."""
+    settings = {
+        "ANSIBLE_HOME": str(folder / "ansible"),
+        "ANSIBLE_SSH_EXECUTABLE": str(folder / "ssh"),
+        "ANSIBLE_SSH_TRANSFER_METHOD": "piped",
+        "ANSIBLE_PIPELINING": "1",
+        "ANSIBLE_REMOTE_USER": "root",
+        "ANSIBLE_PYTHON_INTERPRETER": "/usr/bin/python3",
+        "LC_ALL": "C.UTF-8",
+    }
+    extra = json.dumps({"zkd_deb": str(package), **variables})
+    return subprocess.run(
+        ["ansible-playbook", "-i", "inventory.ini", "zkd.yaml", "-e", extra],
+        cwd=ROOT / "conf/ansible",
+        env=os.environ | settings,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+
+
 @pytest.mark.needs("ansible")
 def test_the_playbook_installs_three_servers_and_restarts_one_at_a_time(
     older: Path, newer: Path, tmp_path: Path
 ) -> None:
-    def play(package: Path, **variables: object) -> subprocess.CompletedProcess[str]:
-        settings = {
-            "ANSIBLE_HOME": str(tmp_path / "ansible"),
-            "ANSIBLE_SSH_EXECUTABLE": str(tmp_path / "ssh"),
-            "ANSIBLE_SSH_TRANSFER_METHOD": "piped",
-            "ANSIBLE_PIPELINING": "1",
-            "ANSIBLE_REMOTE_USER": "root",
-            "ANSIBLE_PYTHON_INTERPRETER": "/usr/bin/python3",
-            "LC_ALL": "C.UTF-8",
-        }
-        extra = json.dumps({"zkd_deb": str(package), **variables})
-        return subprocess.run(
-            ["ansible-playbook", "-i", "inventory.ini", "zkd.yaml", "-e", extra],
-            cwd=ROOT / "conf/ansible",
-            env=os.environ | settings,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-        )
-
     with three_machines(tmp_path) as machines:
-        done = play(older)
+        done = play(tmp_path, older)
         assert done.returncode == 0, done.stdout
         assert [len(starts(one)) for one in machines] == [1, 1, 1]
         shell(machines[0], "zkd shell -s zk2:2181 create /kept yes")
 
         settings = {"maxClientCnxns": 77, "extendedTypesEnabled": True}
-        done = play(newer, zkd_settings=settings)
+        done = play(tmp_path, newer, zkd_settings=settings)
         assert done.returncode == 0, done.stdout
         assert [version(one) for one in machines] == [__version__] * 3
         assert [len(starts(one)) for one in machines] == [2, 2, 2]
@@ -329,10 +317,59 @@ def test_the_playbook_installs_three_servers_and_restarts_one_at_a_time(
             assert int(serving.lstrip("@")) * 10**6 < starts(after)[-1]
         assert shell(machines[2], "zkd shell get /kept") == "yes"
 
-        done = play(newer, zkd_settings=settings)
+        done = play(tmp_path, newer, zkd_settings=settings)
         assert done.stdout.count("changed=0") == 3, done.stdout
 
-        done = play(newer, zkd_settings={"maxClientCnxn": 77})
+        done = play(tmp_path, newer, zkd_settings={"maxClientCnxn": 77})
         assert done.returncode != 0
         assert "unknown key maxClientCnxn" in done.stdout
         assert [len(starts(one)) for one in machines] == [2, 2, 2]
+
+
+@pytest.mark.needs("ansible")
+def test_a_plugin_of_the_playbook_still_runs_after_the_upgrade(
+    older: Path, newer: Path, tmp_path: Path
+) -> None:
+    """The plugin is a wheel of the control node. Its library is a name for the hosts' pip."""
+    plugin, library = badge(tmp_path)
+    settings = {"authProvider.1": "plugin:badge"}
+
+    def play_with(package: Path, *plugins: object) -> subprocess.CompletedProcess[str]:
+        return play(tmp_path, package, zkd_plugins=list(map(str, plugins)), zkd_settings=settings)
+
+    def count_starts() -> list[int]:
+        return [len(starts(one)) for one in machines]
+
+    with three_machines(tmp_path) as machines:
+        for one in machines:
+            put(one, library)
+            shell(one, r"printf '[global]\nno-index = yes\nfind-links = /tmp\n' > /etc/pip.conf")
+        done = play_with(older, plugin, "badge-ids>=1")
+        assert done.returncode == 0, done.stdout
+        assert count_starts() == [1, 1, 1]
+        assert all(map(logs_in_by_badge, machines))
+
+        shell(machines[0], f"{APT} install {put(machines[0], newer)}; zkd status --wait 60")
+        assert version(machines[0]) == __version__
+        assert logs_in_by_badge(machines[0])
+        done = play_with(newer, plugin, "badge-ids>=1")
+        assert done.returncode == 0, done.stdout
+        assert [version(one) for one in machines] == [__version__] * 3
+        assert count_starts() == [3, 2, 2]
+        assert all(map(logs_in_by_badge, machines))
+
+        done = play_with(newer, plugin, "badge-ids>=1")
+        assert done.stdout.count("changed=0") == 3, done.stdout
+
+        done = play_with(newer, plugin, wheel(tmp_path, "greedy", requires=("click<1",)))
+        assert done.returncode != 0
+        assert "nothing was changed" in done.stdout
+        done = play_with(newer)
+        assert done.returncode != 0
+        assert "auth.badge cannot be used" in done.stdout
+        assert count_starts() == [3, 2, 2]
+
+        done = play_with(newer, plugin)
+        assert done.returncode == 0, done.stdout
+        assert count_starts() == [4, 3, 3]
+        assert all(map(logs_in_by_badge, machines))
