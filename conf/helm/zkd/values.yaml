@@ -7,6 +7,7 @@ global:
       adaptSecurityContext: auto
 
 # No image is published. Build conf/container/Containerfile, and push it to your registry.
+# Plugins are part of the image: name them in its build argument PLUGINS.
 image:
   registry: ""    # global.imageRegistry overrides it
   repository: ""  # required

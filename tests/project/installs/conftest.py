@@ -21,10 +21,18 @@ def _newer(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return Path(given).absolute() if given else build(ROOT, tmp_path_factory.mktemp("newer"))
 
 
+@pytest.fixture(name="debian", scope="session")
+def _debian(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The place of the images' base."""
+    folder = tmp_path_factory.mktemp("base")
+    yield Path(os.environ.get("ZKD_DEBIAN") or folder / "debian")
+    shutil.rmtree(folder)
+
+
 @pytest.fixture(name="image", scope="session")
-def _image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[containers.Image]:
+def _image(tmp_path_factory: pytest.TempPathFactory, debian: Path) -> Iterator[containers.Image]:
     folder = tmp_path_factory.mktemp("image")
-    yield containers.build(folder)
+    yield containers.build(folder, debian)
     shutil.rmtree(folder)
 
 

@@ -47,8 +47,9 @@ class Image:
     config: Mapping[str, Any]
 
 
-def build(folder: Path) -> Image:
-    """Build the Containerfile below `folder`. ZKD_COMPILE=0 keeps zkd plain Python."""
+def build(folder: Path, debian: Path, **build_arguments: str) -> Image:
+    """Build the Containerfile below `folder`, on the base in `debian`, which is made if it is
+    missing. ZKD_COMPILE=0 keeps zkd plain Python."""
 
     def buildah(*arguments: object) -> str:
         storage = ["--root", folder / "storage", "--runroot", folder / "run"]
@@ -57,7 +58,7 @@ def build(folder: Path) -> Image:
         assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
         return done.stdout.strip()
 
-    debian = Path(os.environ.get("ZKD_DEBIAN") or folder / "debian")
+    given = {"BASE": "base", "ZKD_COMPILE": os.environ.get("ZKD_COMPILE", "1")} | build_arguments
     recipe = ROOT / "conf/container/Containerfile"
     ((python, release),) = re.findall(r"BASE=python:(.+)-slim-(\w+)", recipe.read_text())
     bootstrap(debian, release, python)
@@ -71,7 +72,7 @@ def build(folder: Path) -> Image:
     buildah("commit", "--rm", base, "base")
     buildah(
         *("build", "--isolation=chroot", "--format=docker", "--pull-never", "--tag=zkd"),
-        *("--build-arg=BASE=base", f"--build-arg=ZKD_COMPILE={os.environ.get('ZKD_COMPILE', 1)}"),
+        *(f"--build-arg={name}={value}" for name, value in given.items()),
         f"--output=type=local,dest={folder / 'root'}",
         *("-f", recipe, ROOT),
     )

@@ -1,16 +1,19 @@
-"""Which of the chart's pods found, join or restore an ensemble, with the image's real servers."""
+"""Which of the chart's pods found, join or restore an ensemble, with the image's real servers, and
+whether they run the image's plugins."""
 
 from __future__ import annotations
 
 import contextlib
+import shutil
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.harness.network import Network
 from tests.project.installs.chart import IMAGE, rendered
-from tests.project.installs.containers import Image
+from tests.project.installs.containers import Image, build
 from tests.project.installs.kubelet import Kubelet
 
 pytestmark = pytest.mark.needs("helm", "image", "namespaces")
@@ -78,3 +81,42 @@ def test_a_new_release_is_restored_behind_a_proxy_by_a_random_user(
         kubelet.start_and_publish(0)
         kubelet.await_probe("readiness", 0, 1, 2)
         assert kubelet.shell(2, "get", "/kept") == "yes"
+
+
+@pytest.fixture(name="image_with_plugins")
+def _image_with_plugins(tmp_path: Path, debian: Path) -> Iterator[Image]:
+    """With the build arguments of the login plugins' READMEs. python-ldap is compiled."""
+    (folder := tmp_path / "image").mkdir()
+    yield build(
+        folder,
+        debian,
+        ZKD_COMPILE="0",
+        PLUGINS="./plugins/zkd-auth-ldap ./plugins/zkd-auth-oidc",
+        PLUGINS_BUILD_DEPENDS="gcc libc6-dev libldap2-dev libsasl2-dev",
+    )
+    shutil.rmtree(folder)
+
+
+def test_a_pod_runs_the_plugins_of_its_image(
+    image_with_plugins: Image, network: Network, tmp_path: Path
+) -> None:
+    keys = {
+        "authProvider.1": "plugin:ldap",
+        "plugin.auth.ldap.url": "ldaps://localhost:1636",
+        "plugin.auth.ldap.user.dn": "uid={user},dc=example,dc=org",
+        "authProvider.2": "plugin:oidc",
+        "plugin.auth.oidc.issuer": "https://localhost:1443",
+        "plugin.auth.oidc.audience": "zkd",
+    }
+    values = IMAGE | {
+        "replicaCount": 1,
+        "podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), 1000650000),
+        "zooCfg": keys,
+    }
+    kubelet = Kubelet(image_with_plugins, network, tmp_path, rendered(values))
+    with contextlib.closing(kubelet):
+        kubelet.start_and_publish(0)
+        kubelet.await_probe("readiness", 0)
+        # A server refuses an ACL with an unknown scheme.
+        kubelet.shell(0, "create", "/private", "x", "ldap:ann:r,oidc:ann:r")
+        assert kubelet.pods[0].run("sh", "-c", "command -v gcc").returncode != 0
