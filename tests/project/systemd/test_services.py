@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.harness.waiting import until
-from tests.project.systemd.machine import Machine, machine
+from tests.project.systemd.machine import ROOT, Machine, machine
 
 pytestmark = pytest.mark.needs("boot")
 
@@ -249,3 +250,19 @@ def test_the_units_work_beside_root_and_after_a_new_destination(booted: Machine)
     booted.run(f"flock {unfinished}.lock {snapshot} && test -e {unfinished}")
     booted.run(f"{snapshot} && test ! -e {unfinished}")
     booted.run(f"systemctl disable --now {service} zkd-snapshot@late.timer")
+
+
+def test_the_units_let_an_event_loop_start_a_process(booted: Machine, zkd: str) -> None:
+    """A member sends and receives a snapshot by a child process that inherits a socket."""
+    program = (
+        "import asyncio, os, uvloop\n"
+        "async def main():\n"
+        "    child = await asyncio.create_subprocess_exec('true', pass_fds=os.pipe())\n"
+        "    await child.wait()\n"
+        "uvloop.run(main())\n"
+    )
+    for unit in (zkd, "zkd@"):
+        lines = (ROOT / f"systemd/{unit}.service").read_text().splitlines()
+        sandbox = [f"--property={line}" for line in lines if line.startswith("SystemCall")]
+        run = ["systemd-run", "--wait", "--pipe", "--uid=zkd", *sandbox]
+        booted.run(shlex.join([*run, "python-of-zkd", "-c", program]))
