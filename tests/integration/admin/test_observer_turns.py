@@ -119,6 +119,12 @@ def confirmed(store: Store, client, path: str) -> int:
     return deliverer
 
 
+def is_idle(ensemble: Ensemble) -> bool:
+    before = last_zxid(ensemble.servers[1].port)
+    time.sleep(3 * GATHER_S)
+    return last_zxid(ensemble.servers[1].port) == before
+
+
 def test_a_new_observer_gets_all_writes_since_the_start(plugins: PluginFolder, tmp_path: Path):
     with zkd_server() as server:
         server.client().create("/earlier")
@@ -171,13 +177,9 @@ def test_one_member_delivers_each_change_with_its_author(store: Store):
         confirmed(store, client, "/last")
         assert [one for call in store.calls() for one in call["changes"]][:-1] == expected
         assert len({call["server"] for call in store.calls()}) == 1
-
-        def is_idle() -> bool:
-            before = last_zxid(ensemble.servers[1].port)
-            time.sleep(3 * GATHER_S)
-            return last_zxid(ensemble.servers[1].port) == before
-
-        until(is_idle, why="the positions of two observers cause further positions")
+        until(
+            lambda: is_idle(ensemble), why="the positions of two observers cause further positions"
+        )
         for change in (
             lambda: client.set(POSITION, b""),
             lambda: client.delete(f"{POSITION}/owner"),
@@ -198,6 +200,7 @@ def test_a_member_that_has_lost_its_turn_delivers_nothing(store: Store):
     with Ensemble(3, maxSessionTimeout=3000) as ensemble:
         client = ensemble.client()
         first = confirmed(store, client, "/a")
+        until(lambda: is_idle(ensemble))  # no earlier batch is waiting
         with still(ensemble.servers[first], "admin"):
             frozen_at = client.set("/", b"").mzxid
             assert confirmed(store, client, "/b") != first
