@@ -256,9 +256,9 @@ def test_the_units_let_an_event_loop_start_a_process(booted: Machine, zkd: str) 
     """A member sends and receives a snapshot by a child process that inherits a socket."""
     program = (
         "import asyncio, os, uvloop\n"
+        "from zkd.base.system.child_process import ChildProcess\n"
         "async def main():\n"
-        "    child = await asyncio.create_subprocess_exec('true', pass_fds=os.pipe())\n"
-        "    await child.wait()\n"
+        "    assert await ChildProcess(['true'], os.pipe()).wait() == 0\n"
         "uvloop.run(main())\n"
     )
     for unit in (zkd, "zkd@"):

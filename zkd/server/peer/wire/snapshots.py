@@ -22,6 +22,7 @@ from zkd.base.budget import SMALL_BUDGET
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, encode
+from zkd.base.system.child_process import ChildProcess
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.snapshot_child import Job
@@ -229,7 +230,7 @@ class SnapshotChild:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        process: asyncio.subprocess.Process,
+        process: ChildProcess,
         control: socket.socket,
     ) -> None:
         self.loop = loop
@@ -275,9 +276,7 @@ class SnapshotChild:
             job = Job(send, fd, os.getpid(), *directories, stall_s, **options)
             command = sys.executable, "-m", MODULE, json.dumps(asdict(job))
             try:
-                process = await asyncio.create_subprocess_exec(
-                    *command, stdin=asyncio.subprocess.DEVNULL, pass_fds=(fd,)
-                )
+                process = ChildProcess(command, pass_fds=(fd,))
             except BaseException:
                 control.close()
                 raise
@@ -330,9 +329,7 @@ class SnapshotChild:
         self._buffer += data
 
     def kill(self) -> None:
-        if self._process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                self._process.kill()
+        self._process.kill()
 
     async def stop(self) -> None:
         """Kill the child if it still runs, and wait for its exit."""
