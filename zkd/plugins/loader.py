@@ -547,8 +547,8 @@ def _missing(
         what=f"auth plugin {name} cannot be used: {why}",
         where=key,
         mend=mend
-        or "install or repair the plugin in the environment in which zkd runs (`zkd plugins` "
-        "lists the installed plugins), or remove the line",
+        or "install the plugin with `zkd install-plugins`, or repair it (`zkd plugins` lists the "
+        "installed plugins), or remove the line",
         code=code,
     )
 

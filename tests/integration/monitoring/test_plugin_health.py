@@ -23,7 +23,7 @@ from zkd import testing
 from zkd.plugins.api import KINDS
 
 WEB = {"admin.enableServer": "true", "admin.serverPort": 0}
-BROKEN = "import a_library_that_is_gone"
+BROKEN = "raise ImportError('a_library_that_is_gone')"
 NO_FORMATS = """
 from zkd.plugins import api
 

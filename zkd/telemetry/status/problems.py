@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.attempts import Attempts, public
+from zkd.base.attempts import Attempts
 from zkd.base.errors import NO_REASON, Reason
 from zkd.base.escape import visible
 from zkd.base.releases import UPGRADE_NEXT
@@ -378,8 +378,8 @@ def _of_plugins(seen: Symptoms) -> Iterator[Problem]:
     action = "Run `zkd plugins` on its host. Repair the plugin, or list it in `plugins.disabled`."
     for row in rows_in(seen.metrics):
         if row.is_problem:
-            reason = row.reason if seen.shows_paths else public(row.reason)
-            text = visible(f"The plugin {row.plugin} is not running: {reason}.")
+            reason = f": {row.reason}" if seen.shows_paths else ""  # a plugin's error may be secret
+            text = visible(f"The plugin {row.plugin} is not running{reason}.")
             yield Problem(WARNING, "plugin_not_running", text, action, None)
 
 
