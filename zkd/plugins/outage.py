@@ -5,6 +5,7 @@ down, or a token may be crafted to fail. A first call is therefore never refused
 to a *subject*, such as the credentials of one client, whose last call has ended in Unavailable:
 
 - All failing subjects share one probe in PROBE_EVERY_S, so that a recovery is noticed soon.
+- The first repeat needs no probe, because one timeout may have nothing to do with an outage.
 - Each also has turns of its own, so that others cannot take all its chances. The Nth newest waits
   N times TURN_S, up to TURN_MAX_S. Below that limit, the sum grows only with the logarithm of N.
 - Any other result for a failing subject ends the outage for all of them.
@@ -45,6 +46,7 @@ class _Failing:
     """The position of this subject in the order of first failures."""
     called_at: float
     reason: bytes
+    has_repeated: bool = False
 
 
 class Outage:
@@ -73,11 +75,13 @@ class Outage:
             if failing is None:
                 return
             turn_s = min((self._newest - failing.number + 1) * TURN_S, TURN_MAX_S)
+            if not failing.has_repeated:
+                turn_s = TURN_S
             if self._probes_full_at - now <= (PROBES_AT_ONCE - 1) * PROBE_EVERY_S:
                 self._probes_full_at = max(self._probes_full_at, now) + PROBE_EVERY_S
             elif now - failing.called_at < turn_s:
                 raise NotAsked(failing.reason.decode(errors="ignore"))
-            failing.called_at = now
+            failing.called_at, failing.has_repeated = now, True
 
     def failed(self, subject: int, reason: str, now: float) -> None:
         """Note that a call has ended in Unavailable."""

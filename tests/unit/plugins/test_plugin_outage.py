@@ -108,10 +108,22 @@ def test_repeated_calls_are_bounded_by_time(
     for _ in range(60):
         service.now += 0.5
         assert not any([gets_in(f"u{n}") for n in range(clients)])  # noqa: C419
-    assert 30 <= service.calls - clients <= repeats_max
+    assert service.calls - clients >= 30
+    assert service.calls - 2 * clients <= repeats_max
     service.down = "nobody"
     service.now += 1
     assert all(gets_in(f"u{n}") for n in range(clients))
+
+
+def test_one_failure_does_not_put_a_user_behind_the_clients_of_an_outage(
+    service: Service, gets_in: Any
+) -> None:
+    assert not gets_in("ann")
+    service.down = "crafted"
+    for _ in range(2):
+        service.now += TURN_S / 2
+        assert not any([gets_in(f"crafted{n}") for n in range(100)])  # noqa: C419
+    assert gets_in("ann")
 
 
 def test_a_timeout_is_limited_too(service: Service, gets_in: Any) -> None:
@@ -140,6 +152,7 @@ def test_clients_that_take_every_probe_cannot_keep_a_user_out(
 ) -> None:
     for user in [*(f"crafted{n}" for n in range(older)), "ann"]:
         gets_in(user)
+    gets_in("ann")  # its first repeat
     for n in range(newer):
         gets_in(f"crafted{n}")
     service.down, began = "crafted", service.now
