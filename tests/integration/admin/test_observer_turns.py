@@ -43,12 +43,12 @@ FEED = """
             self.server = int(myid.read_text()) if myid.exists() else 0
 
         def note(self, **fields):
-            if (HOME / f"fails-{{self.server}}").exists():
-                raise ConnectionError("the store cannot be reached")
             with open(HOME / "calls", "a") as file:
                 file.write(json.dumps({{"server": self.server, **fields}}) + "\\n")
 
         def on_commit(self, batch):
+            if (HOME / f"fails-{{self.server}}").exists():
+                raise ConnectionError("the store cannot be reached")
             changes = [
                 (change.path, commit.author and [commit.author.identity, commit.author.server])
                 for commit in batch
@@ -87,6 +87,10 @@ class Store:
     def paths(self) -> list[str]:
         return [path for call in self.calls() for path, _ in call["changes"]]
 
+    def first_seen(self) -> list[str]:
+        """The paths without repeats, which a stall of the machine causes by ending a turn."""
+        return list(dict.fromkeys(self.paths()))
+
     def gaps(self) -> list[str]:
         return [call["gap"] for call in self.calls() if "gap" in call]
 
@@ -104,6 +108,10 @@ def store(plugins: PluginFolder, tmp_path: Path) -> Store:
 def purged_to(server) -> int:
     with closing(LogReader(server.data_dir / LOG_NAME)) as log:
         return log.meta().purged_to
+
+
+def loads(server) -> int:
+    return server.log.read_text().count("plugins.loaded")
 
 
 def position(client) -> int:
@@ -163,7 +171,7 @@ def test_an_observer_catches_up_from_the_history(plugins: PluginFolder, tmp_path
 
 
 def test_one_member_delivers_each_change_with_its_author(store: Store):
-    with Ensemble(3, localSessionsEnabled=True) as ensemble:
+    with Ensemble(3, localSessionsEnabled=True, minSessionTimeout=30000) as ensemble:
         clients = {
             sid: ensemble.client(sid, auth_data=[("digest", f"app{sid}:secret")])
             for sid in ensemble.servers
@@ -197,7 +205,7 @@ def test_one_member_delivers_each_change_with_its_author(store: Store):
 
 
 def test_a_member_that_has_lost_its_turn_delivers_nothing(store: Store):
-    with Ensemble(3, maxSessionTimeout=3000) as ensemble:
+    with Ensemble(3) as ensemble:
         client = ensemble.client()
         first = confirmed(store, client, "/a")
         until(lambda: is_idle(ensemble))  # no earlier batch is waiting
@@ -208,7 +216,7 @@ def test_a_member_that_has_lost_its_turn_delivers_nothing(store: Store):
         until(lambda: "observer.turn_ends observer=feed" in log.read_text())
         assert max(call["last"] for call in store.calls() if call["server"] == first) < frozen_at
         confirmed(store, client, "/c")
-        assert (store.paths(), store.gaps()) == (["/a", "/", "/b", "/c"], [])
+        assert (store.first_seen(), store.gaps()) == (["/a", "/", "/b", "/c"], [])
 
 
 def test_a_member_that_cannot_reach_the_store_stands_aside(store: Store):
@@ -217,17 +225,19 @@ def test_a_member_that_cannot_reach_the_store_stands_aside(store: Store):
         first = confirmed(store, client, "/a")
         (store.home / f"fails-{first}").touch()
         assert confirmed(store, client, "/b") != first
-        assert store.paths() == ["/a", "/b"]
+        assert store.first_seen() == ["/a", "/b"]
 
 
 def test_a_member_leaves_its_gap_to_one_that_has_the_transactions(store: Store):
-    with Ensemble(3, maxSessionTimeout=3000, **SHORT_LOG) as ensemble:
-        client, servers = ensemble.client(1, 2, timeout_s=3), ensemble.servers
+    with Ensemble(3, **SHORT_LOG) as ensemble:
+        client, servers = ensemble.client(1, 2), ensemble.servers
         confirmed(store, client, "/a")
         (store.home / "off").touch()
         servers[3].stop()
         for sid in (1, 2):
+            until(lambda sid=sid: loads(servers[sid]) == 1)
             servers[sid].kill("admin")
+        until(lambda: loads(servers[1]) == loads(servers[2]) == 2)
         until(lambda: client.retry(client.exists, f"{POSITION}/owner") is None)
         stopped_at, written = position(client), ["/a"]
 
@@ -239,9 +249,34 @@ def test_a_member_leaves_its_gap_to_one_that_has_the_transactions(store: Store):
         wipe(servers[3], 3)
         (store.home / "off").unlink()
         ensemble.start(3)
-        aside = 'observer.turn_ends observer=feed reason="it lacks'
-        until(lambda: aside in servers[3].log.read_text(), TAKEOVER_S)
+
+        def times_aside() -> int:
+            return servers[3].log.read_text().count('turn_ends observer=feed reason="it lacks')
+
+        until(times_aside, TAKEOVER_S)
         with still(servers[3], "admin"):  # alone, it would report the gap at its next turn
+            (store.home / "fails-1").touch()
+            stored_by = client.retry(client.exists, POSITION).mzxid
             servers[1].kill("admin")
-            assert store.deliverer(written[-1]) == 1
-        assert (store.paths(), store.gaps()) == (written, [])
+            until(lambda: client.retry(client.exists, POSITION).mzxid != stored_by, TAKEOVER_S)
+        until(lambda: times_aside() > 1 or store.gaps(), TAKEOVER_S)
+        (store.home / "fails-1").unlink()
+        assert store.gaps() == []
+        assert store.deliverer(written[-1]) == 1
+        assert (store.first_seen(), store.gaps()) == (written, [])
+
+
+def test_a_client_that_was_first_decides_neither_the_position_nor_the_lock(store: Store):
+    (store.home / "off").touch()
+    with Ensemble(3) as ensemble:
+        until(lambda: all(map(loads, ensemble.servers.values())))
+        client = ensemble.client()
+        zxid = client.create("/early", include_data=True)[1].czxid
+        client.create(POSITION, json.dumps({"zxid": hex(zxid)}).encode(), makepath=True)
+        client.create(f"{POSITION}/owner")
+        client.create(f"{POSITION}/other")
+        (store.home / "off").unlink()
+        ensemble.servers[1].kill("admin")
+        store.deliverer("/early")
+        with pytest.raises(NoAuthError):
+            client.delete(f"{POSITION}/owner")

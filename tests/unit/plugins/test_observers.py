@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from tests.harness.errors import raises
 from tests.harness.waiting import until
+from zkd.base.attempts import BACKGROUND
 from zkd.base.ensemble_identity import EPOCH_JUMP
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.observers.cursor import CursorFile, LogCursor
-from zkd.server.admin.observers.delivery import Surroundings
+from zkd.server.admin.observers.delivery import BACK_OFF_MAX_S, Surroundings
 from zkd.server.admin.observers.feed import BY_SNAPSHOT, LOG_DAMAGED, PURGED, Gap
 from zkd.server.admin.observers.runner import ObserverRunner
+from zkd.server.admin.observers.turn import Position
 
 DEADLINE_S = 20.0
 MODULE = "zkd.server.admin.observers.delivery"
@@ -89,8 +94,9 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
             for observer in observers
         ]
         faults, history = options.get("faults") or PluginFaults(), options.get("history", "")
+        new_turn = options.get("new_turn")
         surroundings = Surroundings(
-            faults, tmp_path / "cursors", history, log.read, lambda: log.read, list, None
+            faults, tmp_path / "cursors", history, log.read, lambda: log.read, list, new_turn
         )
         runner = ObserverRunner(loaded, surroundings)
         runners.append(runner)
@@ -287,6 +293,26 @@ def test_a_recovery_is_a_gap_for_the_position_of_an_ensemble(
     run(Log(1, elected, recovered), observer, upto=recovered)
     until(lambda: observer.seen == [1, elected, recovered])
     assert observer.gaps == [(elected, recovered - 1, "the server's history was replaced")]
+
+
+def test_a_refused_position_is_a_problem_and_is_retried_ever_more_slowly(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses: list[float] = []
+    monkeypatch.setattr(f"{MODULE}.GATHER_S", 0)
+    monkeypatch.setattr(
+        f"{MODULE}.Delivery._pause", lambda _, s: pauses.append(s) or time.sleep(0.01)
+    )
+    turn = Mock(is_held=False)
+    turn.look.return_value = Position(0, 1)
+    turn.take.side_effect = lambda: setattr(turn, "is_held", True) or True
+    turn.end.side_effect = lambda: setattr(turn, "is_held", False)
+    turn.store.side_effect = OperatorError("the tree is full")
+    observer = Recorder()
+    observer.once_per_ensemble = True
+    run(Log(1), observer, upto=1, new_turn=lambda name: turn)
+    until(lambda: any("the tree is full" in one for one in BACKGROUND.sentences()))
+    until(lambda: BACK_OFF_MAX_S in pauses)
 
 
 def test_damage_is_a_gap(run: Run) -> None:

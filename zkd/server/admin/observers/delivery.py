@@ -37,7 +37,7 @@ from zkd.server.admin.commits import decode
 from zkd.server.admin.observers import feed
 from zkd.server.admin.observers.cursor import CursorFile, LogCursor
 from zkd.server.admin.observers.feed import Gap, Row
-from zkd.server.admin.observers.turn import Turn, TurnLost
+from zkd.server.admin.observers.turn import Position, Turn, TurnLost
 from zkd.telemetry import logs
 from zkd.tree.paths import OBSERVERS, is_below
 
@@ -58,6 +58,8 @@ LOOK_S: Final = 1.0
 """The interval at which a member looks whether the lock is free."""
 ASIDE_S: Final = 4 * LOOK_S
 """A member that stands aside waits this long, so that the others find the lock free."""
+GAP_ASIDE_S: Final = 2 * ASIDE_S
+"""A member with a gap waits longer, so that a member whose calls fail has had another turn."""
 FAILING_S: Final = 10.0
 """A member stands aside when a call has failed for this long. A short outage moves no lock."""
 
@@ -95,6 +97,10 @@ class Surroundings:
 class StandsAside(TurnLost):
     """This member gives up its turn, so that another can try."""
 
+    def __init__(self, why: str, pause_s: float) -> None:
+        super().__init__(why)
+        self.pause_s = pause_s
+
 
 class Delivery:
     """One observer and its thread."""
@@ -108,6 +114,7 @@ class Delivery:
         self._attempt = partial(surroundings.faults.attempt, loaded.source)
         self._fault = partial(surroundings.faults.report, loaded.source)
         self._task = f"The commit observer {self.name}"
+        self._feeding = f"Feeding the commit observer {self.name}"
         self._read = surroundings.read_log if self.name == COUNTER_NAME else surroundings.new_feed()
         self._file = CursorFile(surroundings.cursor_dir, self.name)
         self._wake = threading.Condition()
@@ -123,8 +130,9 @@ class Delivery:
         """The end of the transactions that are being delivered."""
         self._replaced: Gap | None = None
         """The gap between a cursor of another history and this history, until it is reported."""
-        self._stood_aside_at: int | None = None
+        self._stood_aside_at: Position | None = None
         """The position at which this member has left a gap to the others."""
+        self._back_off_s = BACK_OFF_S
         self._saved: LogCursor | None = None
         self._saved_at = 0.0
         self._lags = False
@@ -178,25 +186,28 @@ class Delivery:
 
     def _run(self, first_zxid: int) -> None:
         self._begin(first_zxid)
-        pause = BACK_OFF_S
         while not self._stopping:
             try:
                 self._step()
-                pause = BACK_OFF_S
             except TurnLost as lost:
                 self._end_turn(str(lost))
-                self._pause(ASIDE_S if isinstance(lost, StandsAside) else LOOK_S)
+                self._pause(lost.pause_s if isinstance(lost, StandsAside) else LOOK_S)
             except Exception as error:  # noqa: BLE001  the thread's main loop
                 self._report("log", "cannot read the log or store its position", error)
-                BACKGROUND.failed(self._task, error)
+                BACKGROUND.failed(self._feeding, error)
                 self._end_turn("it has failed")
-                self._pause(pause)
-                pause = min(pause * 2, BACK_OFF_MAX_S)
-        BACKGROUND.clear(self._task)
+                self._pause(self._back_off_s)
+                self._back_off_s = min(self._back_off_s * 2, BACK_OFF_MAX_S)
+        self._forget_failures()
         self._end_turn("the server stops")
         self._save()
         if self._for_good:
             self._attempt("close", self._observer.close)
+
+    def _forget_failures(self) -> None:
+        self._back_off_s = BACK_OFF_S
+        BACKGROUND.clear(self._task)
+        BACKGROUND.clear(self._feeding)
 
     def _begin(self, first_zxid: int) -> None:
         """Choose this member's position. A position of the ensemble overrides it later."""
@@ -237,14 +248,15 @@ class Delivery:
                 self._deliver(batch)
 
     def _await_turn(self, turn: Turn) -> None:
-        stored, is_free = turn.look()
-        if stored is not None:
-            if stored > self.zxid:
-                BACKGROUND.clear(self._task)  # another member has got further
+        turn.join(self.zxid)
+        is_taken = turn.take()
+        stored = turn.look(self.zxid).zxid  # after `take`, because the last owner advances it
+        if stored > self.zxid:
+            self._forget_failures()  # another member has got further
+        if stored != self.zxid:
             self.zxid, self._replaced = stored, None
-        if is_free and (position := turn.take(self.zxid)) is not None:
-            self.zxid = position
-            logs.get("admin").info("observer.turn_begins", observer=self.name, after=hex(position))
+        if is_taken:
+            logs.get("admin").info("observer.turn_begins", observer=self.name, after=hex(self.zxid))
         else:
             self._pause(LOOK_S)
 
@@ -305,11 +317,15 @@ class Delivery:
         return self._surroundings.add_authors(commits) if commits else []
 
     def _skip(self, gap: Gap) -> None:
-        """Report a gap to the observer, unless another member may be able to fill it."""
+        """Report a gap to the observer. On an ensemble, first leave it to the other members, until
+        none of them has stored the position meanwhile."""
         after = self.zxid
-        if self._turn is not None and self._stood_aside_at != after and gap.reason != REPLACED:
-            self._stood_aside_at = after
-            raise StandsAside(f"it lacks the transactions after {after:#x}: {gap.reason}")
+        if self._turn is not None and gap.reason != REPLACED:
+            position = self._turn.look(after)
+            if position != self._stood_aside_at:
+                self._stood_aside_at = position
+                why = f"it lacks the transactions after {after:#x}: {gap.reason}"
+                raise StandsAside(why, GAP_ASIDE_S)
         self._log_gap(gap)
         if self._call("on_gap", lambda: self._observer.on_gap(after, gap.upto, gap.reason)):
             self._replaced = None
@@ -335,8 +351,11 @@ class Delivery:
             if self._attempt(method, call, self._task):
                 return True
             self._save_unless_shared()
-            if self._turn is not None and time.monotonic() + pause > began + FAILING_S:
-                raise StandsAside(f"{method} keeps failing")
+            if self._turn is not None:
+                if method == "on_commit" and pause == BACK_OFF_S:
+                    self._turn.store(self.zxid)  # so that a member with a gap here keeps waiting
+                if time.monotonic() + pause > began + FAILING_S:
+                    raise StandsAside(f"{method} keeps failing", ASIDE_S)
             if not self._pause(pause):
                 return False
             pause = min(pause * 2, BACK_OFF_MAX_S)
@@ -347,6 +366,7 @@ class Delivery:
             self._turn.store(zxid)
         elif self._is_once or time.monotonic() - self._saved_at >= CURSOR_INTERVAL_S:
             self._save()
+        self._forget_failures()
 
     def _wait(self, is_done: Callable[[], bool], seconds: float | None) -> bool:
         """Wait for a condition or for the stop. Return False after `seconds`."""

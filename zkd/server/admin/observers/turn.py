@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkd.base.errors import BAD_JSON, OperatorError
 from zkd.base.jute import records as rec
@@ -37,6 +37,13 @@ class TurnLost(Exception):
     """The member has no session or no lock, as after an election or in a minority."""
 
 
+class Position(NamedTuple):
+    """The zxid up to which an observer has delivered, and the transaction that has stored it."""
+
+    zxid: int
+    stored_by: int
+
+
 class Turn:
     """One member's part in the lock of one observer. One thread may use it.
 
@@ -51,39 +58,40 @@ class Turn:
         self._owner = f"{self._path}/owner"
         self._link: _Link | None = None
 
-    def look(self) -> tuple[int | None, bool]:
-        """Return the stored position, if there is a valid one, and whether the lock is free."""
+    def join(self, zxid: int) -> None:
+        """Open a session if there is none. An observer without a position gets `zxid`."""
+        if self._link is None:
+            self._call(Op.SYNC, rec.PathRequest(self._path))
+            self._protect(OBSERVERS, b"")
+            if self._protect(self._path, _encoded(zxid)):
+                self.store(min(self.look(zxid).zxid, zxid))  # a client cannot make it skip anything
+                self._call(Op.DELETE, rec.DeleteRequest(self._owner, -1), Err.NO_NODE)
+
+    def look(self, zxid: int) -> Position:
+        """Return the ensemble's position, with `zxid` in place of an invalid value."""
         error, reply = self._call(Op.GET_DATA, rec.ReadRequest(self._path, False), Err.NO_NODE)
         if error:
-            return None, True
+            raise TurnLost("its position was deleted")
         node = rec.GetDataResponse.decode(reply)
-        is_free = node.stat.numChildren == 0
         try:
-            zxid = int(json.loads(node.data or b"")["zxid"], 16)
+            stored = int(json.loads(node.data or b"")["zxid"], 16)
         except BAD_JSON:
-            return None, is_free
-        return zxid if 0 <= zxid < node.stat.mzxid else None, is_free
+            stored = -1
+        return Position(stored if 0 <= stored < node.stat.mzxid else zxid, node.stat.mzxid)
 
-    def take(self, zxid: int) -> int | None:
-        """Try to take the lock, and return the position. `zxid` is the position for an observer
-        that has none. Return None if another member was faster."""
-        self._call(Op.SYNC, rec.PathRequest(self._path))
-        for path, data in ((OBSERVERS, b""), (self._path, _encoded(zxid))):
-            self._protect(path, data)
-        server = str(self._server).encode()
-        create = rec.CreateRequest(self._owner, server, _READ_ONLY, CreateMode.EPHEMERAL)
-        error, _ = self._call(Op.CREATE, create, Err.NODE_EXISTS)
-        if error:
-            return None
-        self.is_held = True
-        stored, _ = self.look()  # the previous owner may have advanced it meanwhile
-        return zxid if stored is None else stored
+    def take(self) -> bool:
+        """Take the lock if it is free, and return whether this member holds it."""
+        if self._holder() is None:
+            server = str(self._server).encode()
+            create = rec.CreateRequest(self._owner, server, _READ_ONLY, CreateMode.EPHEMERAL)
+            error, _ = self._call(Op.CREATE, create, Err.NODE_EXISTS)
+            self.is_held = not error
+        return self.is_held
 
     def confirm(self) -> None:
         """Raise TurnLost unless this member holds the lock now."""
         self._call(Op.SYNC, rec.PathRequest(self._path))
-        error, reply = self._call(Op.EXISTS, rec.ReadRequest(self._owner, False), Err.NO_NODE)
-        if error or rec.Stat.decode(reply).ephemeralOwner != self._linked().session.id:
+        if self._holder() != self._linked().session.id:
             raise TurnLost("its lock was deleted")
 
     def store(self, zxid: int) -> None:
@@ -96,14 +104,25 @@ class Turn:
         if link is not None:
             link.close()
 
-    def _protect(self, path: str, data: bytes) -> None:
-        """Create a znode that clients can only read. A client may have created it first."""
+    def _holder(self) -> int | None:
+        """Return the session that holds the lock, if there is one."""
+        error, reply = self._call(Op.EXISTS, rec.ReadRequest(self._owner, False), Err.NO_NODE)
+        return None if error else rec.Stat.decode(reply).ephemeralOwner
+
+    def _protect(self, path: str, data: bytes) -> bool:
+        """Create a znode that clients can only read. If it exists with another ACL, replace that
+        ACL, and return True."""
         error, reply = self._call(Op.GET_ACL, rec.PathRequest(path), Err.NO_NODE)
         if error:
             create = rec.CreateRequest(path, data, _READ_ONLY, CreateMode.PERSISTENT)
             self._call(Op.CREATE, create, Err.NODE_EXISTS)
-        elif rec.GetACLResponse.decode(reply).acl != _READ_ONLY:
-            self._call(Op.SET_ACL, rec.SetACLRequest(path, _READ_ONLY, -1))
+            return False
+        found = rec.GetACLResponse.decode(reply)
+        if found.acl == _READ_ONLY:
+            return False
+        close = rec.SetACLRequest(path, _READ_ONLY, found.stat.aversion)
+        error, _ = self._call(Op.SET_ACL, close, Err.BAD_VERSION)
+        return not error  # otherwise another member was faster
 
     def _linked(self) -> _Link:
         if self._link is None:
