@@ -46,7 +46,7 @@ def rows_of(plugins: PluginSet) -> list[PluginRow]:
         names = dict.fromkeys(offers.get(source, ()))
         if source in refused:
             listed.append(row_of(source, "refused", names, refused[source]))
-        elif source in failing:
+        elif source in failing and source.plugin.startswith("metrics."):  # it has not started
             listed.append(row_of(source, "failing", names, failing[source]))
         else:
             is_on = enabled[source] and source not in plugins.off
