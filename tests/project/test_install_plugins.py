@@ -75,7 +75,10 @@ def test_plugins_are_added_upgraded_and_removed_and_every_user_can_read_them(
     rows = json.loads(environment.python("-m", "zkd", "plugins", "--json").stdout)
     assert [row["state"] for row in rows if row["plugin"] == "auth.badge"] == ["used"]
 
+    abandoned = environment.plugins.with_name(".installing-killed")
+    abandoned.mkdir()
     assert environment.install("--replace") == {}
+    assert not abandoned.exists()
     assert list(environment.plugins.iterdir()) == []
 
 

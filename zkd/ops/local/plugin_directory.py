@@ -61,6 +61,8 @@ def _workplace() -> Iterator[Path]:
     lock, umask = os.open(DIRECTORY.parent, os.O_RDONLY), os.umask(_UMASK)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
+        for abandoned in DIRECTORY.parent.glob(".installing-*"):  # by a run that was killed
+            shutil.rmtree(abandoned)
         with tempfile.TemporaryDirectory(prefix=".installing-", dir=DIRECTORY.parent) as name:
             yield Path(name)
     finally:
