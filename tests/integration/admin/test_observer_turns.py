@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -17,6 +17,7 @@ from tests.harness.plugins import plugins as plugins
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid
+from zkd.server.admin.author_collector import RESTART_S
 from zkd.server.admin.observers.delivery import GATHER_S
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
@@ -217,6 +218,25 @@ def test_a_member_that_has_lost_its_turn_delivers_nothing(store: Store):
         assert max(call["last"] for call in store.calls() if call["server"] == first) < frozen_at
         confirmed(store, client, "/c")
         assert (store.first_seen(), store.gaps()) == (["/a", "/", "/b", "/c"], [])
+
+
+def test_the_last_writes_through_a_restarting_member_keep_their_author(store: Store):
+    with Ensemble(3, minSessionTimeout=30000) as ensemble:
+        delivering = confirmed(store, ensemble.client(), "/a")
+        sid = min(ensemble.servers.keys() - {delivering, ensemble.leader()})
+        others = [server for other, server in ensemble.servers.items() if other != sid]
+        with ExitStack() as frozen:
+            for server in others:  # so that no member copies the author before the stop
+                frozen.enter_context(still(server, "admin"))
+            ensemble.client(sid, auth_data=[("digest", "app:secret")]).create("/b")
+            ensemble.servers[sid].stop()
+        began = time.monotonic()
+        ensemble.start(sid)
+        ensemble.serving(sid)
+        is_back_in_time = time.monotonic() < began + RESTART_S / 2
+        store.deliverer("/b")
+        authors = dict(change for call in store.calls() for change in call["changes"])
+        assert authors["/b"] == ["digest:app", sid] or not is_back_in_time
 
 
 def test_a_member_that_cannot_reach_the_store_stands_aside(store: Store):

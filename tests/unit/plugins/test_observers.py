@@ -96,7 +96,13 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
         faults, history = options.get("faults") or PluginFaults(), options.get("history", "")
         new_turn = options.get("new_turn")
         surroundings = Surroundings(
-            faults, tmp_path / "cursors", history, log.read, lambda: log.read, list, new_turn
+            faults,
+            tmp_path / "cursors",
+            history,
+            log.read,
+            lambda: log.read,
+            lambda commits, _: commits,
+            new_turn,
         )
         runner = ObserverRunner(loaded, surroundings)
         runners.append(runner)

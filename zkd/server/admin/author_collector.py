@@ -6,6 +6,7 @@ missing. docs/development/storage-formats.md, "Callers of other members", has th
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Mapping, Set
@@ -29,6 +30,8 @@ DISTANT_EVERY_S: Final = 10.0
 writes."""
 RETRY_S: Final = 5.0
 """Without new transactions, silent members are asked again after this time."""
+RESTART_S: Final = 15.0
+"""The time in which a member that was restarted usually answers again."""
 
 
 class AuthorCollector:
@@ -41,6 +44,8 @@ class AuthorCollector:
         self._config, self._log, self._recorder = config, log, recorder
         self._queries = queries
         self._silent: set[int] = set()
+        self._given_up_at: dict[int, float] = {}
+        """For each silent member: the monotonic time until which it may be only restarting."""
         self._unfinished: set[int] = set()
         """The former members whose position has just changed. Each needs another round."""
         self._progress = Progress()
@@ -68,13 +73,17 @@ class AuthorCollector:
             self._woken.clear()
 
     def may_learn(self, needed: int) -> bool:
-        """Whether a member that answers has callers up to this zxid that are not copied yet."""
+        """Whether a member has callers up to this zxid that are not copied yet, and it answers or
+        may be restarting."""
         config = self._config
         if config.standalone or not config.history_retain:
             return False
         copied = {**self._recorder.callers.reached, **self._progress.ahead}
-        answering = config.membership.servers.keys() - {config.my_id} - self._silent
-        return any(copied.get(sid, 0) < needed for sid in answering)
+        given_up_at, now = self._given_up_at, time.monotonic()
+        return any(
+            copied.get(sid, 0) < needed and now < given_up_at.get(sid, math.inf)
+            for sid in config.membership.servers.keys() - {config.my_id}
+        )
 
     def collect(self, needed: int, *, near_only: bool = False) -> None:
         """Do one round, unless the callers up to this zxid are here. Errors are logged."""
@@ -108,6 +117,7 @@ class AuthorCollector:
         question = range_question(after, others, upto)
         replies = members.ask_others(self._ask_peer, CALLERS, question, asked)
         self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
+        self._note_silence(replies.silent, left_out)
         if not left_out:
             self._distant_due = time.monotonic() + DISTANT_EVERY_S
         pages = ranges_of(replies)
@@ -120,6 +130,13 @@ class AuthorCollector:
         self._progress = progress
         moved = {sid for sid, zxid in (reached | progress.ahead).items() if zxid != after[sid]}
         self._unfinished = moved - asked - left_out
+
+    def _note_silence(self, silent: Mapping[int, Silence], left_out: set[int]) -> None:
+        earlier, now = self._given_up_at, time.monotonic()
+        self._given_up_at = {sid: at for sid, at in earlier.items() if sid in left_out} | {
+            sid: now if why.reason == "apache" else earlier.get(sid, now + RESTART_S)
+            for sid, why in silent.items()
+        }
 
     def _ask_peer(self, query: AskMembers) -> Reply | None:
         return self._queries.wait(query, ["peer"]).by_name.get("peer")

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -13,12 +14,12 @@ from zkd.ops.archive.callers import Callers
 from zkd.ops.archive.filed_callers import callers_in, segment_files
 from zkd.ops.archive.store import FolderStore
 from zkd.plugins.api import Author, Commit
-from zkd.server.admin.author_collector import AuthorCollector
+from zkd.server.admin.author_collector import RESTART_S, AuthorCollector
 from zkd.server.admin.callers import CallerJournal
 from zkd.storage.files import HISTORY_NAME
 
-WAIT_S: Final = 3.0
-"""The longest wait for a member that answers, but has not applied the transactions yet."""
+WAIT_S: Final = RESTART_S + 5
+"""The longest wait, as for a member that answers but does not apply the transactions."""
 ASK_AGAIN_S: Final = 0.2
 _WRITES: Final = frozenset({"create", "delete", "set_data", "set_acl"})
 
@@ -31,18 +32,17 @@ class Authors:
         self._journal = journal
         self._collector = collector
 
-    def added_to(self, commits: Sequence[Commit]) -> list[Commit]:
+    def added_to(self, commits: Sequence[Commit], pause: Callable[[float], bool]) -> list[Commit]:
         """Return the commits with their authors. The other members are asked only if a write lacks
-        its author. Raises OperatorError."""
+        its author. `pause` waits, and returns False to give up. Raises OperatorError."""
         deadline = time.monotonic() + WAIT_S
-        named = self._named(commits)
-        for attempt in range(round(WAIT_S / ASK_AGAIN_S)):
-            needed = max((commit.zxid for commit in named if _lacks_author(commit)), default=0)
-            if not self._collector.may_learn(needed) or time.monotonic() > deadline:
-                break
-            time.sleep(ASK_AGAIN_S if attempt > 1 else 0)
-            self._collector.collect(needed, near_only=attempt == 0)
+        for attempt in count():
             named = self._named(commits)
+            needed = max((commit.zxid for commit in named if _lacks_author(commit)), default=0)
+            may_learn = self._collector.may_learn(needed) and time.monotonic() < deadline
+            if not may_learn or not pause(ASK_AGAIN_S if attempt > 1 else 0):
+                break
+            self._collector.collect(needed, near_only=attempt == 0)
         return named
 
     def _named(self, commits: Sequence[Commit]) -> list[Commit]:

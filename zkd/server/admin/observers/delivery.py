@@ -89,7 +89,7 @@ class Surroundings:
     read_log: Read
     new_feed: Callable[[], Read]
     """Returns a reader that falls back on the history."""
-    add_authors: Callable[[Sequence[Commit]], list[Commit]]
+    add_authors: Callable[[Sequence[Commit], Callable[[float], bool]], list[Commit]]
     new_turn: Callable[[str], Turn] | None
     """Returns the turn for an observer's name. None on a standalone server."""
 
@@ -123,6 +123,7 @@ class Delivery:
         self._for_good = True
         self._thread: threading.Thread | None = None
         self._metrics_at = 0.0
+        self._is_in_plugin = False
         # Only the thread uses the rest.
         self._is_once = self._from_oldest = False
         self._turn: Turn | None = None
@@ -159,7 +160,7 @@ class Delivery:
         if self._thread is None:
             return
         self._thread.join(timeout_s)
-        if self._thread.is_alive():
+        if self._thread.is_alive() and self._is_in_plugin:  # not if it waits for a stopped process
             self._fault("late", f"observer {self.name} did not stop and was abandoned")
 
     def metrics(self) -> list[MetricFamily]:
@@ -202,7 +203,7 @@ class Delivery:
         self._end_turn("the server stops")
         self._save()
         if self._for_good:
-            self._attempt("close", self._observer.close)
+            self._in_plugin("close", self._observer.close)
 
     def _forget_failures(self) -> None:
         self._back_off_s = BACK_OFF_S
@@ -314,7 +315,7 @@ class Delivery:
                 commits.append(commit)
             elif kept:
                 commits.append(replace(commit, changes=kept))
-        return self._surroundings.add_authors(commits) if commits else []
+        return self._surroundings.add_authors(commits, self._pause) if commits else []
 
     def _skip(self, gap: Gap) -> None:
         """Report a gap to the observer. On an ensemble, first leave it to the other members, until
@@ -345,10 +346,10 @@ class Delivery:
     def _call(self, method: str, call: Callable[[], None]) -> bool:
         """Call the observer until it succeeds. Return False if the thread has to stop before."""
         pause, began = BACK_OFF_S, time.monotonic()
-        while True:
+        while not self._stopping:
             if self._turn is not None:
                 self._turn.confirm()
-            if self._attempt(method, call, self._task):
+            if self._in_plugin(method, call, self._task):
                 return True
             self._save_unless_shared()
             if self._turn is not None:
@@ -356,9 +357,16 @@ class Delivery:
                     self._turn.store(self.zxid)  # so that a member with a gap here keeps waiting
                 if time.monotonic() + pause > began + FAILING_S:
                     raise StandsAside(f"{method} keeps failing", ASIDE_S)
-            if not self._pause(pause):
-                return False
+            self._pause(pause)
             pause = min(pause * 2, BACK_OFF_MAX_S)
+        return False
+
+    def _in_plugin(self, method: str, call: Callable[[], None], task: str = "") -> bool:
+        """Call a method of the observer. Report an exception, and return False then."""
+        self._is_in_plugin = True
+        has_returned = self._attempt(method, call, task)
+        self._is_in_plugin = False
+        return has_returned
 
     def _advance(self, zxid: int) -> None:
         self.zxid = zxid
