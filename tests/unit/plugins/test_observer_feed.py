@@ -12,7 +12,7 @@ from zkd.base.jute import txn
 from zkd.ops.archive import recording
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.observers import feed
-from zkd.server.admin.observers.feed import Feed, Gap, ObservedLog
+from zkd.server.admin.observers.feed import Gap, ObservedLog, ObserverFeed
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def observed(machine: Machine, after: int = 0) -> list[int | tuple[int, str]]:
     """The zxids and the gaps that follow `after`."""
     seen: list[int | tuple[int, str]] = []
     with closing(ObservedLog(machine.data)) as log:
-        source = Feed(log, machine.data)
+        source = ObserverFeed(log, machine.data)
         while after < machine.version.zxid:
             try:
                 rows = source.read(after, machine.version.zxid)

@@ -21,10 +21,10 @@ from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.observers.cursor import CursorFile, LogCursor
-from zkd.server.admin.observers.delivery import BACK_OFF_MAX_S, Surroundings
+from zkd.server.admin.observers.delivery import BACK_OFF_MAX_S, ObserverContext
 from zkd.server.admin.observers.feed import BY_SNAPSHOT, LOG_DAMAGED, PURGED, Gap
 from zkd.server.admin.observers.runner import ObserverRunner
-from zkd.server.admin.observers.turn import Position
+from zkd.server.admin.observers.turn import SharedPosition
 
 DEADLINE_S = 20.0
 MODULE = "zkd.server.admin.observers.delivery"
@@ -95,7 +95,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
         ]
         faults, history = options.get("faults") or PluginFaults(), options.get("history", "")
         new_turn = options.get("new_turn")
-        surroundings = Surroundings(
+        context = ObserverContext(
             faults,
             tmp_path / "cursors",
             history,
@@ -104,7 +104,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
             lambda commits, _: commits,
             new_turn,
         )
-        runner = ObserverRunner(loaded, surroundings)
+        runner = ObserverRunner(loaded, context)
         runners.append(runner)
         runner.start(upto)
         runner.committed(upto)
@@ -310,7 +310,7 @@ def test_a_refused_position_is_a_problem_and_is_retried_ever_more_slowly(
         f"{MODULE}.Delivery._pause", lambda _, s: pauses.append(s) or time.sleep(0.01)
     )
     turn = Mock(is_held=False)
-    turn.look.return_value = Position(0, 1)
+    turn.look.return_value = SharedPosition(0, 1)
     turn.take.side_effect = lambda: setattr(turn, "is_held", True) or True
     turn.end.side_effect = lambda: setattr(turn, "is_held", False)
     turn.store.side_effect = OperatorError("the tree is full")

@@ -43,11 +43,11 @@ from zkd.server.admin.metrics import (
     process_families,
     with_hidden_namespaces,
 )
-from zkd.server.admin.observers.authors import Authors
-from zkd.server.admin.observers.delivery import Surroundings
-from zkd.server.admin.observers.feed import Feed, ObservedLog
+from zkd.server.admin.observers.authors import CommitAuthors
+from zkd.server.admin.observers.delivery import ObserverContext
+from zkd.server.admin.observers.feed import ObservedLog, ObserverFeed
 from zkd.server.admin.observers.runner import ObserverRunner, pages_of
-from zkd.server.admin.observers.turn import Turn
+from zkd.server.admin.observers.turn import ObserverTurn
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.thread_queries import ThreadQueries
@@ -330,24 +330,24 @@ class Admin:
             self.observers.stop(STOP_LIMIT_S, for_good=False)
             first_zxid = self.committed
         self._history = history
-        runner = ObserverRunner(plugins.observers, self._surroundings(plugins, observed))
+        runner = ObserverRunner(plugins.observers, self._context(plugins, observed))
         runner.start(first_zxid)
         runner.committed(self.committed)
         self.observers = runner
 
-    def _surroundings(self, plugins: loader.PluginSet, observed: ObservedLog) -> Surroundings:
+    def _context(self, plugins: loader.PluginSet, observed: ObservedLog) -> ObserverContext:
         config = self.config
 
-        def new_turn(name: str) -> Turn:
-            return Turn(name, config.my_id or 0, lambda: self.child.runtime_dir)
+        def new_turn(name: str) -> ObserverTurn:
+            return ObserverTurn(name, config.my_id or 0, lambda: self.child.runtime_dir)
 
-        return Surroundings(
+        return ObserverContext(
             plugins.faults,
             config.data_dir / FOLDER,
             self._history,
             observed.read,
-            lambda: Feed(observed, config.data_dir).read,
-            Authors(config.data_dir, self.recorder.callers, self._authors).added_to,
+            lambda: ObserverFeed(observed, config.data_dir).read,
+            CommitAuthors(config.data_dir, self.recorder.callers, self._authors).added_to,
             new_turn if config.distributed else None,
         )
 

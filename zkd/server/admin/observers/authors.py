@@ -24,7 +24,7 @@ ASK_AGAIN_S: Final = 0.2
 _WRITES: Final = frozenset({"create", "delete", "set_data", "set_acl"})
 
 
-class Authors:
+class CommitAuthors:
     """Finds the authors of committed transactions. Any thread may use it."""
 
     def __init__(self, data_dir: Path, journal: CallerJournal, collector: AuthorCollector) -> None:

@@ -37,7 +37,7 @@ from zkd.server.admin.commits import decode
 from zkd.server.admin.observers import feed
 from zkd.server.admin.observers.cursor import CursorFile, LogCursor
 from zkd.server.admin.observers.feed import Gap, Row
-from zkd.server.admin.observers.turn import Position, Turn, TurnLost
+from zkd.server.admin.observers.turn import ObserverTurn, SharedPosition, TurnLost
 from zkd.telemetry import logs
 from zkd.tree.paths import OBSERVERS, is_below
 
@@ -79,7 +79,7 @@ called again later."""
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ObserverContext:
     """What the server provides for its observers."""
 
     faults: PluginFaults
@@ -90,7 +90,7 @@ class Surroundings:
     new_feed: Callable[[], Read]
     """Returns a reader that falls back on the history."""
     add_authors: Callable[[Sequence[Commit], Callable[[float], bool]], list[Commit]]
-    new_turn: Callable[[str], Turn] | None
+    new_turn: Callable[[str], ObserverTurn] | None
     """Returns the turn for an observer's name. None on a standalone server."""
 
 
@@ -105,18 +105,18 @@ class StandsAside(TurnLost):
 class Delivery:
     """One observer and its thread."""
 
-    def __init__(self, loaded: Loaded[CommitObserver], surroundings: Surroundings) -> None:
+    def __init__(self, loaded: Loaded[CommitObserver], context: ObserverContext) -> None:
         self.name = loaded.item.name
         self.zxid = 0
         """The last transaction that the observer has handled, on this member or on another."""
         self._observer = loaded.item
-        self._surroundings = surroundings
-        self._attempt = partial(surroundings.faults.attempt, loaded.source)
-        self._fault = partial(surroundings.faults.report, loaded.source)
+        self._context = context
+        self._attempt = partial(context.faults.attempt, loaded.source)
+        self._fault = partial(context.faults.report, loaded.source)
         self._task = f"The commit observer {self.name}"
         self._feeding = f"Feeding the commit observer {self.name}"
-        self._read = surroundings.read_log if self.name == COUNTER_NAME else surroundings.new_feed()
-        self._file = CursorFile(surroundings.cursor_dir, self.name)
+        self._read = context.read_log if self.name == COUNTER_NAME else context.new_feed()
+        self._file = CursorFile(context.cursor_dir, self.name)
         self._wake = threading.Condition()
         self._committed = 0
         self._stopping = False
@@ -126,12 +126,12 @@ class Delivery:
         self._is_in_plugin = False
         # Only the thread uses the rest.
         self._is_once = self._from_oldest = False
-        self._turn: Turn | None = None
+        self._turn: ObserverTurn | None = None
         self._upto = 0
         """The end of the transactions that are being delivered."""
         self._replaced: Gap | None = None
         """The gap between a cursor of another history and this history, until it is reported."""
-        self._stood_aside_at: Position | None = None
+        self._stood_aside_at: SharedPosition | None = None
         """The position at which this member has left a gap to the others."""
         self._back_off_s = BACK_OFF_S
         self._saved: LogCursor | None = None
@@ -214,15 +214,15 @@ class Delivery:
         """Choose this member's position. A position of the ensemble overrides it later."""
         self._is_once = self._wants("once_per_ensemble")
         self._from_oldest = self._wants("from_oldest")
-        if self._is_once and self._surroundings.new_turn is not None:
-            self._turn = self._surroundings.new_turn(self.name)
+        if self._is_once and self._context.new_turn is not None:
+            self._turn = self._context.new_turn(self.name)
         try:
             self._saved = self._file.load()
         except (ValueError, OSError) as error:
             self._report("cursor", "starts over because its cursor cannot be read", error)
         fresh = 0 if self._from_oldest else first_zxid
         self.zxid = fresh if self._saved is None else self._saved.zxid
-        if self._saved is not None and self._saved.history != self._surroundings.history:
+        if self._saved is not None and self._saved.history != self._context.history:
             self._replaced = Gap(fresh, REPLACED)
         self._save()
 
@@ -248,7 +248,7 @@ class Delivery:
             else:
                 self._deliver(batch)
 
-    def _await_turn(self, turn: Turn) -> None:
+    def _await_turn(self, turn: ObserverTurn) -> None:
         turn.join(self.zxid)
         is_taken = turn.take()
         stored = turn.look(self.zxid).zxid  # after `take`, because the last owner advances it
@@ -281,7 +281,7 @@ class Delivery:
         """Return the next transactions, up to one that follows a gap. Raises Gap."""
         batch: list[Commit] = []
         # `from_oldest` asks for the log's oldest transaction, not for days of history.
-        read = self._surroundings.read_log if self._from_oldest and not self.zxid else self._read
+        read = self._context.read_log if self._from_oldest and not self.zxid else self._read
         for zxid, body in read(self.zxid, self._upto):
             before = batch[-1].zxid if batch else self.zxid
             try:
@@ -315,7 +315,7 @@ class Delivery:
                 commits.append(commit)
             elif kept:
                 commits.append(replace(commit, changes=kept))
-        return self._surroundings.add_authors(commits, self._pause) if commits else []
+        return self._context.add_authors(commits, self._pause) if commits else []
 
     def _skip(self, gap: Gap) -> None:
         """Report a gap to the observer. On an ensemble, first leave it to the other members, until
@@ -390,7 +390,7 @@ class Delivery:
             self._save()
 
     def _save(self) -> None:
-        cursor = LogCursor(self.zxid, self._surroundings.history)
+        cursor = LogCursor(self.zxid, self._context.history)
         if cursor != self._saved and self._replaced is None:
             try:
                 self._file.save(cursor)

@@ -94,7 +94,7 @@ class ObservedLog(SharedLog):
             return self.read(after, damage.after)
 
 
-class Feed:
+class ObserverFeed:
     """Reads for one observer. It holds one segment of the history while the log lacks the rows."""
 
     def __init__(self, log: ObservedLog, data_dir: Path) -> None:

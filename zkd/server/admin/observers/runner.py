@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from zkd.plugins.api import CommitObserver, MetricFamily, Page
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.observers.delivery import Delivery, Surroundings
+from zkd.server.admin.observers.delivery import Delivery, ObserverContext
 
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: PluginFaults) -> dict[str, Page]:
@@ -29,17 +29,17 @@ class ObserverRunner:
     """Runs all observers. All methods are for the thread of the owner."""
 
     def __init__(
-        self, observers: Sequence[Loaded[CommitObserver]], surroundings: Surroundings
+        self, observers: Sequence[Loaded[CommitObserver]], context: ObserverContext
     ) -> None:
         self._deliveries: list[Delivery] = []
-        surroundings.cursor_dir.mkdir(parents=True, exist_ok=True)
+        context.cursor_dir.mkdir(parents=True, exist_ok=True)
         for loaded in observers:
             name = loaded.item.name
             if any(delivery.name == name for delivery in self._deliveries):
                 text = f"is not used: an observer named {name} already exists"
-                surroundings.faults.report(loaded.source, "hook", text)
+                context.faults.report(loaded.source, "hook", text)
             else:
-                self._deliveries.append(Delivery(loaded, surroundings))
+                self._deliveries.append(Delivery(loaded, context))
 
     def start(self, first_zxid: int) -> None:
         """Start the threads. An observer without a position begins after `first_zxid`."""

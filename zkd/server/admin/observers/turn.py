@@ -37,14 +37,14 @@ class TurnLost(Exception):
     """The member has no session or no lock, as after an election or in a minority."""
 
 
-class Position(NamedTuple):
+class SharedPosition(NamedTuple):
     """The zxid up to which an observer has delivered, and the transaction that has stored it."""
 
     zxid: int
     stored_by: int
 
 
-class Turn:
+class ObserverTurn:
     """One member's part in the lock of one observer. One thread may use it.
 
     Methods raise TurnLost, or OperatorError if the ensemble refuses a write. Call `end` after that.
@@ -67,7 +67,7 @@ class Turn:
                 self.store(min(self.look(zxid).zxid, zxid))  # a client cannot make it skip anything
                 self._call(Op.DELETE, rec.DeleteRequest(self._owner, -1), Err.NO_NODE)
 
-    def look(self, zxid: int) -> Position:
+    def look(self, zxid: int) -> SharedPosition:
         """Return the ensemble's position, with `zxid` in place of an invalid value."""
         error, reply = self._call(Op.GET_DATA, rec.ReadRequest(self._path, False), Err.NO_NODE)
         if error:
@@ -77,7 +77,7 @@ class Turn:
             stored = int(json.loads(node.data or b"")["zxid"], 16)
         except BAD_JSON:
             stored = -1
-        return Position(stored if 0 <= stored < node.stat.mzxid else zxid, node.stat.mzxid)
+        return SharedPosition(stored if 0 <= stored < node.stat.mzxid else zxid, node.stat.mzxid)
 
     def take(self) -> bool:
         """Take the lock if it is free, and return whether this member holds it."""
