@@ -95,6 +95,8 @@ class Admin:
         self.certificates = Certificates(self.log, self.config)
         self._history = ""
         """The name of the history whose log the observers read."""
+        self._has_heard = False
+        """Whether this launch of storage has reported a zxid. Until then it may replace the log."""
         self._is_known = False
         """Whether the log's history has been identified since storage was last launched."""
         self.metrics = AdminMetrics(child.name, self.config, self.log)
@@ -249,7 +251,7 @@ class Admin:
                 self.storage.close()
             self.storage = self.bus.connect_notices("storage", launch)
             self.storage.send(messages.JoinMessage(self.child.name, self.child.launch, []))
-            self._is_known, self._kept = False, None
+            self._has_heard, self._is_known, self._kept = False, False, None
 
     def _stop(self) -> None:
         """Ask all plugins to stop at the same time. A plugin that does not stop is abandoned."""
@@ -306,6 +308,7 @@ class Admin:
     def _heard(self, committed: int) -> None:
         """Pass the committed zxid that storage has reported to the recorder and the observers."""
         self.committed = self.recorder.committed = committed
+        self._has_heard = True
         self._start_observers()
         if self.observers is not None:
             self.observers.committed(committed)
@@ -314,9 +317,9 @@ class Admin:
         """Start the observers once the plugins and storage are ready. Restart them if storage has
         restarted with another log."""
         plugins, first_zxid = self.plugins, self.child.started_zxid
-        if self._is_known or plugins is None or not plugins.observers or first_zxid is None:
+        if self._is_known or not self._has_heard:
             return
-        if self.committed < 0:
+        if plugins is None or not plugins.observers or first_zxid is None:
             return
         observed = ObservedLog(self.config.data_log_dir)
         history = observed.history()
