@@ -13,6 +13,7 @@ from typing import Any
 
 import apsw
 
+from zkd.base import on_disk
 from zkd.plugins.api import Commit
 from zkd.server.admin.commits import decode
 from zkd.storage.files import find_log
@@ -67,7 +68,7 @@ class Recording:
         otherwise at its beginning, so that `current_tree` returns exactly the requested zxid."""
         for old in data_dir.glob("tree-*"):
             old.unlink()
-        if not find_log(data_dir).exists():
+        if not on_disk.exists(find_log(data_dir)):
             others = shutil.ignore_patterns("tree-*")
             shutil.copytree(self.folder / "data", data_dir, ignore=others, dirs_exist_ok=True)
         for tree in (self.folder / ("data" if is_flushed else "first")).glob("tree-*"):

@@ -334,7 +334,8 @@ class Delivery:
 
     def _log_gap(self, gap: Gap) -> None:
         level = logging.WARNING if gap.reason in (feed.BY_SNAPSHOT, REPLACED) else logging.ERROR
-        if self.name == COUNTER_NAME or (self._lags and gap.reason == feed.PURGED):
+        is_routine = self.name == COUNTER_NAME and gap.reason in (feed.PURGED, feed.BY_SNAPSHOT)
+        if is_routine or (self._lags and gap.reason == feed.PURGED):
             level = logging.DEBUG
         self._lags |= gap.reason == feed.PURGED
         what = f"misses the transactions after {self.zxid:#x} up to {gap.upto:#x}"
