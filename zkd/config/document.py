@@ -29,7 +29,9 @@ def markdown() -> str:
     parts: list[str] = []
     for section, rows in _sections():
         parts.append(f"### {section}\n")
-        parts.append("| Key | Type | Default | Reload | Description |\n|---|---|---|---|---|")
+        parts.append(
+            "| Key | Type | Default | Reload | Shared | Description |\n" + "|---" * 6 + "|"
+        )
         parts += [_markdown_row(key) for key in rows]
         parts.append("")
     parts += ["### Keys without effect\n", "| Reason | Keys |\n|---|---|", *_without_effect(), ""]
@@ -66,7 +68,8 @@ def _markdown_row(key: Key) -> str:
         default += f" (Apache ZooKeeper: {key.apache})"
     remark = f"Not supported. {key.note}" if key.action is KeyAction.REFUSE else key.note
     reload = "yes" if key.reloadable else "no"
-    return _row(names, key.kind.name, default, reload, f"{key.help} {remark}".rstrip())
+    shared = "yes" if key.name in keys.SHARED else ""
+    return _row(names, key.kind.name, default, reload, shared, f"{key.help} {remark}".rstrip())
 
 
 def _row(*cells: str) -> str:

@@ -66,6 +66,24 @@ _PROTECTIONS: dict[str, frozenset[str] | None] = {
 }
 """Keys that take a protection away: by which values, None being any."""
 
+FILES = frozenset(("sasl.users", "session.key"))
+"""The shared keys that name a file. Its content must be equal, and not its path."""
+SHARED = FILES | {
+    "acl.default.*", "acl.limit.bytes", "acl.limit.entries", "allowSaslFailedClients",
+    "clickhouse.extensions", "DigestAuthenticationProvider.digestAlg",
+    "DigestAuthenticationProvider.enabled", "DigestAuthenticationProvider.superDigest",
+    "emulate353TTLNodes", "enforce.auth.enabled", "enforce.auth.schemes",
+    "enforceQuota", "ensembleAuthName", "extendedTypesEnabled", "history.omit", "jute.maxbuffer",
+    "kerberos.removeHostFromPrincipal", "kerberos.removeRealmFromPrincipal", "leader.preferred",
+    "letAnySaslUserDoX", "multiRead.maxOps", "multiRead.maxResponseBytes", "reconfigEnabled",
+    "region.*", "role.admin", "role.backup", "role.monitor", "roles.required",
+    "SASLAuthenticationProvider.superPassword", "security.auth_to_local",
+    "sessionRequireClientSASLAuth", "skipACL", "ssl.x509.clientCertId*", "superUser",
+    "superUser.*", "tenant.*", "tickTime", "X509AuthenticationProvider.superUser",
+}  # fmt: skip
+"""The keys that must be equal on all members, because a result would otherwise depend on the
+client's member or on the leader. Limits of a machine's own resources may differ."""
+
 _SECTIONS: tuple[tuple[Any, str], ...] = (
     (BasicSettings, "Ports, directories, transaction log and snapshots"),
     (BehaviorSettings, "Behavior"),

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import signal
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.harness import admin
-from tests.harness.ensemble import Ensemble, Writer
+from tests.harness.ensemble import ZKD, Ensemble, Writer
+from tests.harness.errors import assert_facts
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.base.sasl import users
 from zkd.testing import Server
 
 SAMPLE = re.compile(r'(?m)^zkd_problem\{code="(\w+)",member="(\d*)",.*\} 1')
@@ -63,12 +68,13 @@ class Scene:
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
+def scene(request: pytest.FixtureRequest) -> Iterator[Scene]:
+    kind = getattr(request, "param", "")
     settings = admin.MONITORED | {"frontends": 1, "watchdog.timeout": "1h"}
     with Ensemble(3, started=False, **settings) as ensemble:
         ports = {sid: free_port() for sid in ensemble.servers}
         for sid, port in ports.items():
-            ensemble.put(sid, **exporting(port))
+            ensemble.put(sid, kind, **exporting(port))
         ensemble.start()
         ensemble.all_serve()
         own, sick = sorted(ensemble.servers.keys() - {ensemble.leader()})
@@ -155,3 +161,55 @@ def test_every_view_names_a_member_that_pauses(scene: Scene, run_zkd: RunZkd) ->
     finally:
         ended.set()
         thread.join()
+
+
+@pytest.mark.parametrize("scene", [ZKD], indirect=True)
+def test_every_view_names_the_member_whose_settings_differ(scene: Scene, run_zkd: RunZkd) -> None:
+    def differing(server: Server) -> list[str]:
+        problems = json.loads(run_zkd("status", server.hosts, "--json")[1])["problems"]
+        return [one["text"] for one in problems if one["code"] == "settings_differ"]
+
+    def reload(server: Any) -> None:
+        server.configure(default)
+        os.kill(server.pid, signal.SIGHUP)
+
+    assert differing(scene.own) == []
+    default = {"acl.default.pay.path": "/pay", "acl.default.pay.acl": "ip:10.9.8.7:cdrwa"}
+    reload(scene.sick)
+    scene.all_name(run_zkd, "settings_differ")
+    for server in scene.ensemble.servers.values():
+        until(lambda s=server: differing(s))
+        assert_facts(differing(server)[0], f"server {scene.sick_id}", "acl.default.pay.*")
+        assert "10.9.8.7" not in run_zkd("status", server.hosts)[1]
+    [own_id] = (sid for sid, server in scene.ensemble.servers.items() if server is scene.own)
+    reload(scene.ensemble.servers[scene.ensemble.leader()])
+    replace(scene, sick_id=own_id).all_name(run_zkd, "settings_differ")  # now the minority
+    reload(scene.own)
+    until(lambda: not differing(scene.own))
+
+
+def test_users_keys_and_login_plugins_are_compared_by_content(
+    run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    def differing() -> dict[int, str]:
+        problems = json.loads(run_zkd("status", ensemble.servers[1].hosts, "--json")[1])["problems"]
+        found = (one for one in problems if one["code"] == "settings_differ")
+        return {one["member"]: one["text"].partition(": ")[2] for one in found}
+
+    def set_password(sid: int, password: str) -> None:
+        users.write(tmp_path / f"users{sid}.yaml", {"clients": {"ann": {"password": password}}})
+
+    with Ensemble(3, started=False, frontends=1) as ensemble:
+        for sid in ensemble.servers:
+            set_password(sid, "first")
+            key = tmp_path / f"key{sid}"
+            key.write_text("ab"[sid == 2] * 64)
+            key.chmod(0o600)
+            files = {"sasl.users": tmp_path / f"users{sid}.yaml", "session.key": key}
+            ensemble.put(sid, **files | ({"plugins.disabled": "auth.ip"} if sid == 2 else {}))
+        ensemble.start()
+        ensemble.all_serve()
+        second = {2: "session.key, the plugin auth.ip."}
+        until(lambda: differing() == second, why=differing)
+        set_password(3, "second")
+        until(lambda: differing() == second | {3: "sasl.users."}, why=differing)

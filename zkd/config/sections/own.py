@@ -116,7 +116,7 @@ class OwnSettings:
         "leader.preferred",
         kinds.SERVER_NUMBERS,
         (),
-        "IDs of the preferred leaders, in order of preference. Use the same value on all servers.",
+        "IDs of the preferred leaders, in order of preference.",
         reloadable=True,
     )
     leader_preferred_after: int = own(
@@ -132,7 +132,7 @@ class OwnSettings:
         "region.*",
         kinds.SERVER_NUMBERS,
         "IDs of the servers in a region, as in region.east=4,5,6. The observers of a region share "
-        "one replication stream. Use the same lines on all servers.",
+        "one replication stream.",
         own=True,
     )
     quorum_compression: bool = own(
@@ -261,7 +261,7 @@ class OwnSettings:
         kinds.PATH,
         Path(),
         "File with the secret from which all session passwords are derived, in place of the key "
-        "that the servers make. All members need the same secret.",
+        "that the servers make.",
         default_text="a key in dataDir, created automatically: session.key, or ensemble.key with "
         "server lines",
     )

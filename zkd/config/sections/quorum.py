@@ -60,7 +60,7 @@ class QuorumSettings:
         "reconfigEnabled",
         BOOL,
         False,
-        "Allow dynamic reconfiguration with `reconfig`. Use the same value on all servers.",
+        "Allow dynamic reconfiguration with `reconfig`.",
         note="Only the superuser may reconfigure, unless you change the ACL of /zookeeper/config.",
     )
     oracle_path: Path | None = setting(

@@ -144,7 +144,8 @@ def _verdict(server: str, now: Reading, seen: Symptoms, ensemble: Members) -> Ve
     reports = {one.id: replace(one, is_asked=False) for one in ensemble.reports}
     if own_id not in reports:
         return judge([of_symptoms(None, seen)], Membership())
-    reports[own_id] = replace(of_symptoms(own_id, seen), lag=reports[own_id].lag)
+    earlier = reports[own_id]
+    reports[own_id] = replace(of_symptoms(own_id, seen), lag=earlier.lag, settings=earlier.settings)
     return judge(list(reports.values()), ensemble.membership)
 
 

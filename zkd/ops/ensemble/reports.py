@@ -2,7 +2,8 @@
 
 A report comes from the symptoms of a server that the caller has read itself, from the member's
 answer to the question `QUESTION`, or from both. Apache ZooKeeper answers no question, and zkd 1.3.0
-leaves out the gauges. A slow member that does not answer still has the gauges of its disk and CPU.
+leaves out the gauges and the settings. A slow member that does not answer still has the gauges of
+its disk and CPU.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from zkd.telemetry.status.problems import (
 )
 
 if TYPE_CHECKING:
+    from zkd.config.fingerprints import Fingerprints
     from zkd.ops.local.members import Replies
 
 QUESTION: Final = "facts", {"role": True, "problems": True}
@@ -81,6 +83,7 @@ class MemberReport:
     gauges: Gauges = field(default_factory=Gauges)
     clock_ahead_ms: int | None = None
     absent_since_ms: int | None = None
+    settings: Fingerprints = field(default_factory=dict)
 
 
 def of_symptoms(sid: int | None, seen: Symptoms, *, is_asked: bool = True) -> MemberReport:
@@ -113,6 +116,7 @@ def of_replies(replies: Replies) -> dict[int, MemberReport]:
             leader_id=answer.get("leader_id"),
             gauges=Gauges(**{name: gauges[name] for name in (*_WAITS, *_BY_LEARNER) if gauges}),
             clock_ahead_ms=clocks.get(sid),
+            settings=answer.get("settings") or {},
         )
     return reports
 
@@ -140,6 +144,7 @@ def joined(read: MemberReport, answered: MemberReport | None) -> MemberReport:
         leader_id=answered.leader_id if read.leader_id is None else read.leader_id,
         gauges=answered.gauges if read.gauges == Gauges() else read.gauges,
         clock_ahead_ms=answered.clock_ahead_ms,
+        settings=answered.settings,
     )
 
 

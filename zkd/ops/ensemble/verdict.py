@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from zkd.config.servers import Membership
+from zkd.ops.ensemble.differences import differences
 from zkd.ops.ensemble.reports import MemberReport
 from zkd.ops.ensemble.slow_members import CPU, NETWORK, SLOW_CODES, slow_members
 from zkd.ops.ensemble.strength import strength_of
@@ -100,6 +101,7 @@ def judge(reports: Sequence[MemberReport], membership: Membership) -> Verdict:
         *compared,
         *_of_quorum(members, membership),
         *(problem for sid in members for problem in _of_member(sid, members)),
+        *differences({sid: one.settings for sid, one in members.items()}, leader_id),
     ]
     if leader is not None and any(problem.member in (leader_id, None) for problem in compared):
         found = [one for one in found if not _is_due_to(leader, one)]

@@ -70,6 +70,11 @@ def _durations(value: Any) -> bool:
     return type(value) is dict and all(map(_number, value.values()))
 
 
+def _fingerprints(value: Any) -> bool:
+    rows = value.values() if type(value) is dict else [None]
+    return all(type(row) is dict and all(map(_text, row.values())) for row in rows)
+
+
 def _sample(value: Any) -> bool:
     """Whether a value is a sample of the charts. Its fields depend on the release."""
     if type(value) is not dict or not _time(value.get("time_ms")):
@@ -152,7 +157,7 @@ def _facts(asked: Mapping[str, Any]) -> Shape:
         more = LOAD | {"zxid": _long, "leader_id": _whole, "gauges": _GAUGES, "membership": _text}
         shape |= {name: Added(part) for name, part in more.items()}
     if asked.get("problems"):
-        shape["problems"] = [_PROBLEM]
+        shape |= {"problems": [_PROBLEM], "settings": Added(_fingerprints)}
     return shape
 
 

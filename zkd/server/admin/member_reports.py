@@ -96,6 +96,7 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
             "problems": list(map(asdict, problems(seen))),
             "gauges": asdict(Gauges.of(seen.metrics)),
             "membership": config.membership.text() if config.distributed else None,
+            "settings": state.views.standing.settings.read(seen),
         }
     elif isinstance(arguments, dict) and arguments.get("role"):
         report |= _load(Gathered.of(state.queries.wait(Statistics()).by_name, config.frontends))

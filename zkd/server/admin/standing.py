@@ -22,6 +22,7 @@ from zkd.ops.local.symptoms import read_symptoms
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.console.cached import STALE_S, Cached, Refreshed
 from zkd.server.admin.console.monitor import Monitor
+from zkd.server.admin.shared_settings import SharedSettings
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
@@ -47,6 +48,7 @@ class Standing:
         self._queries = queries
         self._monitor = monitor
         self._own = Cached(self._read_own)
+        self.settings = SharedSettings(config)
         self._others = Refreshed(self._ask_others)
         self._lock = threading.Lock()
         self._exported: dict[str, float] = {}
@@ -65,7 +67,8 @@ class Standing:
         metrics of this server's processes."""
         config = self._config
         own_id = config.my_id if config.distributed else None
-        reports = [of_symptoms(own_id, self._symptoms(answers)[1])]
+        seen = self._symptoms(answers)[1]
+        reports = [replace(of_symptoms(own_id, seen), settings=self.settings.read(seen))]
         others = of_replies(self.others(SCRAPE_STALE_S))
         reports += (one for sid, one in others.items() if sid != own_id)
         present, now = samples_of(judge(reports, config.membership), own_id), time.monotonic()

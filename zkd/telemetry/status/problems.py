@@ -84,6 +84,7 @@ _PAGES: Final = {
     "unlisted_server": "sasl.md",
     "release_too_old": "operations.md",
     "clock_skew": "ensembles.md",
+    "settings_differ": "ensembles.md",
     "port_unreachable": "ensembles.md",
     "name_lost": "ensembles.md",
     "sequence_ceiling": "metrics.md",

@@ -76,6 +76,7 @@ def overview(call: Call) -> Json:
         seen = read_symptoms(state, metrics, events, config.data_dir)
         seen = replace(seen, rates=console.monitor.rates())
         own = of_symptoms(own_id if config.distributed else None, seen)
+        own = replace(own, settings=console.site.views.standing.settings.read(seen))
         dated = [
             replace(one, absent_since_ms=since.get(one.id))
             for one in (_with_lag(own, facts, peer.get("leader_id")), *reports)

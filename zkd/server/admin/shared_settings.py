@@ -1,0 +1,48 @@
+"""The fingerprints of this member's shared settings, including its users and login plugins."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cached_property
+
+from zkd.base.errors import OperatorError
+from zkd.base.sasl.logins import SaslLogins
+from zkd.config import Config
+from zkd.config.fingerprints import Fingerprints, fingerprint, of_config
+from zkd.plugins.states import rows_in
+from zkd.telemetry.status.problems import Symptoms
+
+
+class SharedSettings:
+    """Reads what `zkd/ops/ensemble/differences.py` compares. It blocks, for the files."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+
+    @cached_property
+    def _logins(self) -> dict[str, SaslLogins]:
+        config = self._config
+        contexts = {
+            "clients": config.sasl_server_config,
+            "servers": config.quorum_auth_server_sasl_login_context,
+        }
+        return {group: SaslLogins(config.raw, group, name) for group, name in contexts.items()}
+
+    def read(self, seen: Symptoms) -> Fingerprints:
+        """Return the fingerprints of the settings in force. `seen` has the plugins' states."""
+        config = self._config
+        if not config.distributed:
+            return {}
+        found = of_config(config)
+        with suppress(OperatorError):  # the process that needs the file reports it
+            users = {group: logins.get().users for group, logins in self._logins.items()}
+            name = "sasl.users" if config.sasl_users else "the users in the JAAS file"
+            stated = {name: fingerprint(users, is_secret=True)} if any(users.values()) else {}
+            found["sasl.users"] = stated
+        with suppress(OSError):
+            key = config.session_key.read_bytes().strip() if "session.key" in config.raw else None
+            found["session.key"] = {"session.key": fingerprint(key, is_secret=bool(key))}
+        if not seen.silent and (plugins := rows_in(seen.metrics)):
+            used = (row for row in plugins if row.kind == "auth" and row.state == "used")
+            found["plugins"] = {f"the plugin {row.plugin}": "used" for row in used}
+        return found
