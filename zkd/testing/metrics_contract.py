@@ -47,7 +47,7 @@ class MetricsCase:
     - `plugin`: the name of the entry point, such as `metrics.jsonfile`.
     - `settings`: the plugin's settings without their prefix. Set an interval of about 50 ms.
     - `exported`: returns the text that the back end has received, or that the exporter serves. It
-      may raise an exception while there is none.
+      may raise an exception until the first export.
     """
 
     plugin: str

@@ -121,7 +121,7 @@ class ObserverFeed:
         return list(takewhile(lambda row: MARK not in row[1], rows))
 
     def _filed(self, after: int, gap: Gap) -> Segment:
-        """Return the history's segment that follows `after`. Raises Gap if there is none."""
+        """Return the history's segment that follows `after`. Raises Gap if it is missing."""
         with closing(ServerTimeline(self._data_dir, self._log.path.parent)) as timeline:
             while parts := timeline.covering(after, gap.upto):
                 file, begin, end = parts[0]

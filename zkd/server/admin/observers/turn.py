@@ -59,7 +59,7 @@ class ObserverTurn:
         self._link: _Link | None = None
 
     def join(self, zxid: int) -> None:
-        """Open a session if there is none. An observer without a position gets `zxid`."""
+        """Open a session unless one is open. An observer without a position gets `zxid`."""
         if self._link is None:
             self._call(Op.SYNC, rec.PathRequest(self._path))
             self._protect(OBSERVERS, b"")
