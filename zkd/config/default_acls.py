@@ -66,13 +66,13 @@ def read(texts: Mapping[str, str]) -> tuple[tuple[DefaultAcl, ...], list[Finding
 
 
 def _acl(text: str) -> bytes:
-    entries = roles.parse_entries(text, _entry)
+    entries = roles.parse_entries(text, parse_entry)
     if not entries:
         raise ValueError("the ACL is empty")
     return acls.encode(entries)
 
 
-def _entry(text: str) -> acls.AclEntry:
+def parse_entry(text: str) -> acls.AclEntry:
     """Raises ValueError with a sentence that lacks its subject."""
     identity, _, letters = text.rpartition(":")
     scheme, colon, id_ = identity.partition(":")
