@@ -46,6 +46,7 @@ TABLE = {
     "timeline": Subcommand("timeline", "Show elections, crashes, expirations and stalls."),
     "locks": Subcommand("locks", "Show the holders and waiters of a lock."),
     "shell": Subcommand("shell", "Read and change znodes, like zkCli."),
+    "apply": Subcommand("apply", "Make data, ACLs and quotas match a YAML file."),
     "subtree": Subcommand("subtree", "Export a subtree to a file, or import one."),
     "cp": Subcommand("subtree", "Copy znodes within an ensemble."),
     "du": Subcommand("subtree", "Show znode counts and data sizes by subtree."),
@@ -88,7 +89,7 @@ GROUPS = {
         "serve", "init", "config", "install-service", "container", "plugins", "install-plugins",
     ),
     "Ensembles and security": ("ensemble", "leader", "shed", "tls", "users"),
-    "Read and change znodes": ("shell", "undo", "subtree", "cp", "du", "sql"),
+    "Read and change znodes": ("shell", "undo", "apply", "subtree", "cp", "du", "sql"),
     "Monitor and diagnose": (
         "status", "top", "sessions", "requests", "locks", "tenants", "timeline", "doctor", "check",
         "bench",

@@ -28,6 +28,7 @@ _MAY_TAKE_EFFECT: Final = "the change may still take effect; `zkd ensemble` show
 _OLD_OR_NEW: Final = "has either its previous data or all of the new data"
 _CHANGES_OF_MEMBERS: Final = ("add", "remove", "replace", "promote", "demote")
 _STATE: Final = {
+    "apply": "the changes that were made remain; repeat the command to finish",
     "backup": "the files that were sent remain valid; the next backup sends the rest",
     "cp": "the znodes that were copied remain; delete the copy before you repeat the command",
     "subtree import": "the znodes that were written remain; repeat the command to finish",

@@ -445,9 +445,15 @@ def masked_digest(digest_id: str) -> str:
     """Return a digest ID without its secret. If a credential has no colon, all of it becomes the
     user name. The hash is then the hash of that name, and the name is hidden too."""
     name, _, stored = digest_id.partition(":")
-    for algorithm in _ALGORITHMS.get(len(stored), ()) if name else ():
+    return "***:x" if name and is_hash_of(stored, name) else _HASH(":x", digest_id)
+
+
+def is_hash_of(stored: str, credential: str) -> bool:
+    """Return whether a digest ID's hash belongs to a credential, with any `digestAlg`."""
+    data = credential.encode("utf-8", "replace")
+    for algorithm in _ALGORITHMS.get(len(stored), ()):
         with suppress(ValueError):  # this OpenSSL lacks the algorithm
-            hashed = hashlib.new(algorithm, name.encode("utf-8", "replace"), usedforsecurity=False)
+            hashed = hashlib.new(algorithm, data, usedforsecurity=False)
             if base64.b64encode(hashed.digest()).decode() == stored:
-                return "***:x"
-    return _HASH(":x", digest_id)
+                return True
+    return False

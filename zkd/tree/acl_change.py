@@ -31,13 +31,14 @@ def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
 def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
     """Return, as ACL entries, the permissions that `new` adds to `old`. Permissions that `old`
     gives to world:anyone are not new; groups and IP networks are not resolved."""
-    before, after = _permissions(old), _permissions(new)
+    before, after = permissions(old), permissions(new)
     common = before.get(_ANYONE, 0)
     entries = [(perms & ~(common | before.get(who, 0)), *who) for who, perms in after.items()]
     return [entry for entry in entries if entry[0] & Perm.ALL]
 
 
-def _permissions(acl: Sequence[AclEntry]) -> dict[_Reader, int]:
+def permissions(acl: Sequence[AclEntry]) -> dict[_Reader, int]:
+    """Return each identity's permissions, however the entries are ordered or divided."""
     granted: dict[_Reader, int] = {}
     for perms, scheme, id_ in acl or [_OPEN]:
         granted[scheme, id_] = granted.get((scheme, id_), 0) | perms

@@ -66,7 +66,7 @@ ARGUMENTS = {
     "ensemble add": "4=127.0.0.1:1:2", "ensemble replace": "3 127.0.0.1:1:2",
     "ensemble remove": "3", "ensemble promote": "3", "ensemble demote": "3",
     "ensemble upgrade": "--install true --run true", "ensemble restart": "--run true",
-    "shed": "--percent 1", "migrate": "apache --output zoo.cfg",
+    "shed": "--percent 1", "migrate": "apache --output zoo.cfg", "apply": "znodes.yaml",
 }  # fmt: skip
 """What a command needs in front of SERVER."""
 
@@ -97,6 +97,7 @@ def workstation(tmp_path, monkeypatch) -> Path:
     (tmp_path / "apache").mkdir()
     (tmp_path / "snapshot").write_bytes(b"\0")
     (tmp_path / "lines").touch()
+    (tmp_path / "znodes.yaml").write_text("znodes: {/a: {}}")
     return tmp_path
 
 

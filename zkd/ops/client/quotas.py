@@ -62,7 +62,7 @@ def set_limits(client: Client, path: str, wanted: Track) -> Track:
     """Create or change the quota of a path. Return the usage of each kind that exceeds a limit."""
     if client.exists(path) is None:
         raise NotSent(f"{path} does not exist.")
-    _refuse_nested(client, path)
+    refuse_nested(client, path)
     stats_path = f"{_below(path)}/{STATS_NODE}"
     if client.exists(limits_path(path)) is None:
         _make_parents(client, path)
@@ -96,7 +96,8 @@ def remove(client: Client, path: str, limit: str | None = None) -> None:
         node = node.rpartition("/")[0]
 
 
-def _refuse_nested(client: Client, path: str) -> None:
+def refuse_nested(client: Client, path: str) -> None:
+    """Raise NotSent if a path above or below this one has a quota."""
     below = []
     with ignoring(Err.NO_NODE):
         below = [node for node in walk(client, _below(path)) if node.endswith("/" + LIMITS_NODE)]

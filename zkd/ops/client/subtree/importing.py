@@ -69,7 +69,7 @@ def examined(
             if top == "/" and znode.path == "zookeeper":
                 mend = "use --into to import the keys under another path"
                 raise OperatorError("/zookeeper is reserved for the servers", where, mend)
-            _require_size(znode, top, limit, where)
+            require_size(znode, top, limit, where)
         paths = {znode.path for znode in keys.znodes}
         yield ImportFile(top, keys.znodes, paths, tally, False, keys.implied, lacks_acl=not acl)
         return
@@ -96,7 +96,8 @@ def write(
     _require_parent(client, top)
     if lacks_acl:
         _require_open_parents(client, sorted(joined(top, path) for path in paths))
-    writer = SubtreeWriter(client, top, keep_acls=not has_acls, keep_data=implied, **options)
+    keep_acls = () if has_acls else paths
+    writer = SubtreeWriter(client, top, keep_acls=keep_acls, keep_data=implied, **options)
     planned = _plan_counters(writer, tally, mode)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
     if deletes:
@@ -231,7 +232,7 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
             fault = f"the parent of {printable(znode.path)} is ephemeral and cannot have children"
         if fault:
             raise OperatorError(fault, f"{name}, line {number}", "correct the line", code=code)
-        _require_size(znode, top, limit, f"{name}, line {number}")
+        require_size(znode, top, limit, f"{name}, line {number}")
         mend = "write the real hash, or export again as a user with the admin permission"
         portable.refuse_masked(znode.acl, f"{name}, line {number}", mend)
         known.add(tally.note(znode).path)
@@ -257,7 +258,7 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     return ImportFile(top, znodes, known, tally, lacks_counters=is_old)
 
 
-def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:
+def require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:
     """Raise OperatorError if a request that writes `znode` has more than `limit` bytes."""
     size = request_bytes(znode.below(top), znode)
     if size > limit:

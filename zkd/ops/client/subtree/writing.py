@@ -66,7 +66,8 @@ def request_bytes(path: str, znode: SubtreeZnode) -> int:
     return max(empty.size, rq.set_data(path, znode.data, -1).size)
 
 
-def _entries(acl: Iterable[Any]) -> list[AclEntry]:
+def entries_of(acl: Iterable[Any]) -> list[AclEntry]:
+    """Return a client's ACL in the form of zkd.tree."""
     return [(entry.perms, entry.id.scheme, entry.id.id) for entry in acl]
 
 
@@ -74,10 +75,11 @@ def _entries(acl: Iterable[Any]) -> list[AclEntry]:
 class SubtreeWriter:
     """Writes znodes below `top`, and counts the changes.
 
-    With `replace`, existing znodes that differ are changed too, except their ACLs with `keep_acls`,
-    and their data at the relative paths in `keep_data`. With `plan`, the changes are only reported
+    With `replace`, existing znodes that differ are changed too, except the ACLs and the data at
+    the relative paths in `keep_acls` and `keep_data`. With `plan`, the changes are only reported
     and counted. With `ephemerals`, ephemeral znodes are written as persistent znodes instead of
-    being skipped. `max_request` is the servers' jute.maxbuffer.
+    being skipped. `max_request` is the servers' jute.maxbuffer. With `in_multis`, even a single
+    change is a multi, by which the history knows that the session's other writes belong to it.
     """
 
     client: Client
@@ -87,9 +89,10 @@ class SubtreeWriter:
     plan: bool = False
     ephemerals: bool = False
     tell: Tell = lambda what, path: None
-    keep_acls: bool = False
+    keep_acls: Container[str] = ()
     keep_data: Container[str] = ()
     max_request: int = rq.REQUEST_MAX
+    in_multis: bool = False
 
     def __post_init__(self) -> None:
         self.counts = WriteCounts()
@@ -170,14 +173,14 @@ class SubtreeWriter:
                 new = znodes[path]
                 differences = (
                     present.data != new.data and new.path not in self.keep_data,
-                    present.acl != new.acl and not self.keep_acls,
+                    present.acl != new.acl and new.path not in self.keep_acls,
                 )
                 if self.replace:
                     there[path] = differences
                 elif any(differences) and path not in self._empty:
                     self.kept[path] = EXISTS
                 if all(there[path]):
-                    self._note_closing(path, _entries(present.acl), _entries(new.acl))
+                    self._note_closing(path, entries_of(present.acl), entries_of(new.acl))
             elif present.code == Err.NO_NODE:
                 del there[path]
             elif present.code == Err.NO_AUTH and not self.replace:
@@ -218,7 +221,8 @@ class SubtreeWriter:
             elif there[path][0]:
                 changes.append((path, rq.set_data(full(path), znode.data, -1)))
         for some in multis(changes, self.max_request):
-            if len(some) == 1:
+            fits = some[0][1].size + MULTI_BYTES <= min(BATCH_BYTES, self.max_request)
+            if len(some) == 1 and not (self.in_multis and fits):
                 self._call(*some[0])
                 continue
             codes = self.client.call(rq.multi(change for _, change in some), some[0][0])
