@@ -16,8 +16,9 @@ from kazoo.security import make_acl, make_digest_acl, make_digest_acl_credential
 
 from tests.harness.apache import Apache
 from tests.harness.errors import assert_facts, assert_fails
-from tests.harness.servers import Server
+from tests.harness.servers import ROOT, Server
 from tests.integration.conftest import RunZkd
+from tests.project.systemd.pages import steps
 from zkd.base.jute.protocol import Err
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import drift
@@ -199,6 +200,17 @@ def test_a_first_run_is_one_action_that_an_undo_reverts(site: Site, quota: str) 
     assert len([action for action in actions if session in json.dumps(action)]) == 1, actions
     site.undo(result)
     assert site.values() == before
+
+
+def test_the_page_can_be_typed(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = ROOT / "docs/apply.md"
+    monkeypatch.chdir(site.file.parent)
+    Path("shop.yaml").write_text(page.read_text().split("```yaml")[1].split("```")[0])
+    assert len(typed := list(steps(page))) == 4
+    for step in typed:
+        _, command, *words = shlex.split(step.command)
+        result = site.run(command, "-s", site.server.config, *words)
+        assert step.fits(*result), result
 
 
 def test_the_nearest_acl_wins_and_the_rest_is_left_alone(site: Site) -> None:

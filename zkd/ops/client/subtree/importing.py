@@ -265,7 +265,8 @@ def require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:
         raise OperatorError(
             f"this znode requires a request of {size} bytes, but the servers' limit is {limit}",
             where,
-            "raise jute.maxbuffer on all servers, and pass the new value with --max-request",
+            "raise jute.maxbuffer on all servers, and specify their CONFIG with -s; an import also "
+            "takes the new value with --max-request",
             code="too_large",
         )
 
