@@ -92,6 +92,7 @@ zkd/server/frontend/reporting/costs.py
 zkd/server/frontend/counters.py
 zkd/server/frontend/reporting/reporters.py
 zkd/server/frontend/reporting/request_metrics.py
+zkd/server/frontend/reporting/sightings.py
 zkd/server/frontend/serving/commits.py
 zkd/server/frontend/writing/from_peer.py
 zkd/server/frontend/writing/renewals.py

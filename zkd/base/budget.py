@@ -95,8 +95,9 @@ values while large writes flow. It is returned to the system."""
 # -- clients -----------------------------------------------------------------------------------
 
 TLS_PEERS: Final = Bound(1, 4 * MIB)
-"""The digests of the certificates that have passed the revocation lists of one TLS context. The
-context is replaced, so that each peer's next handshake is a full one."""
+"""The certificates that have passed the revocation lists of one TLS context, and also those whose
+issuers a front-end remembers. The context is replaced, so that each peer's next handshake is a full
+one."""
 FAILING_LOGINS: Final = Bound(1, 4 * MIB)
 """The logins that the back end of one auth provider has not answered, in one process. The oldest
 are forgotten, so that their next attempt calls the provider."""
@@ -123,6 +124,9 @@ RECEIVE_BUFFERS: Final = Bound(32, 1024 * MIB)
 distant clients keep growing."""
 BULKY_WRITES: Final = Bound(256, 2 * MIB)
 """Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
+LAST_CLIENTS: Final = Bound(1, 16 * MIB)
+"""The last clients of disconnected sessions in one front-end, each counted with the longest name.
+The oldest are forgotten."""
 AUDIT_EVENTS: Final = Bound(64, 64 * MIB)
 """The events that wait for an audit sink. Writes wait, but those in flight add their events. If the
 sink makes no progress, further events are dropped and counted. The events of reads are dropped
@@ -139,6 +143,9 @@ ADMIN_QUEUE: Final = Bound(32, 256 * MIB)
 """Each of these holders. The history's callers: a segment is written early, or else the oldest are
 forgotten. Traces: new ones are dropped and counted. Sign-ins: the largest ends. Large HTTP bodies:
 stalled ones lose their connections, or else new ones get 503."""
+CALLERS: Final = Bound(128, 4 * MIB)
+"""The table of callers, and its file. The logins and addresses with the most rows lose some, and
+every answer says up to when callers may be missing. An answer adds as much for connected ones."""
 CONSOLE_REQUEST: Final = Bound(64, 64 * MIB)
 """The data of one request of the console. A page of the history ends early, and a past tree is
 flushed to its file. For each SMALL_BUDGET, one long read and one plan run at a time."""

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
@@ -27,6 +27,9 @@ from zkd.ops.client.profile import VARIABLE, named_profile
 from zkd.ops.client.target import Target
 from zkd.ops.client.tls import NO_CHECK
 from zkd.tree.paths import is_valid
+
+if TYPE_CHECKING:
+    from zkd.ops.archive.history import Moment
 
 Command = Callable[..., Any]
 Decorator = Callable[[Command], Command]
@@ -332,6 +335,13 @@ def wants_all(chosen: str | None, *, for_programs: bool) -> bool:
     """Whether a command includes all members, by its --members. Programs run a command on each
     member and add up the results, so their default is one server."""
     return chosen == "all" if chosen else not for_programs
+
+
+def unix_ms(moment: Moment | None) -> int | None:
+    """The Unix time of a TIME; for `now`, the present time."""
+    if moment is None:
+        return None
+    return int(time.time() * 1000 if moment.time_ms is None else moment.time_ms)
 
 
 def warn_of(lines: Sequence[str]) -> None:

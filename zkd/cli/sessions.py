@@ -2,23 +2,42 @@
 
 from __future__ import annotations
 
+import time
+
 import click
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.units import duration
 from zkd.cli import options
 from zkd.cli.tables import show
+from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
+from zkd.ops.local.callers import CallerList, caller_json, callers_by, read_callers
 from zkd.ops.local.members import Replies
 from zkd.ops.local.sessions import SessionRow, sessions_at, shed_at
+from zkd.ops.local.views import this_member
 
 
 @click.command()
 @options.session("Only this session (0x...), with the paths of its ephemeral znodes.")
-@options.members()
+@click.option("--callers", is_flag=True, help="List who has connected, by address and login.")
+@options.since("Only callers seen at or after this time or age, such as 2h.", type=options.TIME)
+@click.option("--refused", is_flag=True, help="Only callers that a trial would have refused.")
+@options.members(
+    "Include all members, or only this server. [default: all; this with --json but no --callers]"
+)
 @options.server()
 @options.as_json()
-def sessions(session: int | None, members: str | None, target: Target, as_json: bool) -> None:
+def sessions(
+    session: int | None,
+    callers: bool,
+    since: Moment | None,
+    refused: bool,
+    members: str | None,
+    target: Target,
+    as_json: bool,
+) -> None:
     """List the sessions of a running server on this host, and of the other members.
 
     With --members this, a follower or observer lists the sessions of its own clients. The leader
@@ -26,7 +45,21 @@ def sessions(session: int | None, members: str | None, target: Target, as_json: 
 
     --session works on every member, even while the client is disconnected. In that case a follower
     or observer reports expires_in_ms as null.
+
+    --callers also lists clients that have left, and warns if the list may be incomplete.
     """
+    if callers:
+        if session is not None:
+            raise click.UsageError("--session cannot be combined with --callers")
+        since_ms = options.unix_ms(since) or 0
+        if members == "this":
+            known = callers_by(this_member(target.sockets), since_ms)
+        else:
+            known = read_callers(target.sockets, since_ms)
+        _print_callers(known, only_refused=refused, as_json=as_json)
+        return
+    if since is not None or refused:
+        raise click.UsageError("--since and --refused require --callers")
     of_all = options.wants_all(members, for_programs=as_json)
     rows = sessions_at(target.sockets, session, of_all=of_all)
     replies = rows.replies or Replies()
@@ -44,7 +77,36 @@ def sessions(session: int | None, members: str | None, target: Target, as_json: 
         _print(rows.rows, rows.replies)
 
 
+def _print_callers(known: CallerList, *, only_refused: bool, as_json: bool) -> None:
+    options.warn_of(known.warnings())
+    rows = [row for row in known.rows if row.refusal or not only_refused]
+    if as_json:
+        options.print_json({"callers": list(map(caller_json, rows)), **known.completeness_json()})
+        return
+    now_ms = time.time() * 1000
+    columns = {
+        "Address": [row.address for row in rows],
+        "Login": [f"{row.scheme}:{row.user}" if row.scheme else "none" for row in rows],
+        "Connected": [str(row.connected) for row in rows],
+        "Connections": [str(row.connections) for row in rows],
+        "Last seen": [
+            "now" if row.connected else f"{duration(max(0, now_ms - row.last_seen_ms))} ago"
+            for row in rows
+        ],
+        "Credential": [row.credential for row in rows],
+        "Issuer": [row.issuer for row in rows],
+        "Would be refused": [row.refusal for row in rows],
+    }
+    shown = {title: cells for title, cells in columns.items() if any(cells) or not rows}
+    show(
+        list(shown),
+        zip(*([cell or "-" for cell in cells] for cells in shown.values()), strict=True),
+    )
+
+
 def _client(row: SessionRow, replies: Replies | None) -> str:
+    if row.last_client:
+        return f"{row.last_client} (disconnected{' here' if replies is None else ''})"
     if row.client or replies is None:
         return row.client or "not connected here"
     return "unknown" if replies.silent else "not connected"
@@ -56,6 +118,8 @@ def _print_one(row: SessionRow, replies: Replies | None) -> None:
     click.echo(f"session     {row.session}")
     click.echo(f"timeout     {row.timeout_ms} ms{expiry}")
     click.echo(f"client      {printable(_client(row, replies))}")
+    if row.user:
+        click.echo(f"user        {printable(row.user)}")
     if replies is not None and row.server is not None:
         click.echo(f"server      {row.server}")
     if row.frontend:
@@ -66,14 +130,14 @@ def _print_one(row: SessionRow, replies: Replies | None) -> None:
 
 
 def _print(rows: list[SessionRow], replies: Replies | None) -> None:
-
-    titles = ["Session", "Timeout ms", "Client", "Front-end", "Ephemerals"]
+    titles = ["Session", "Timeout ms", "Client", "User", "Front-end", "Ephemerals"]
     titles += ["Server"] * (replies is not None)
     cells = (
         (
             row.session,
             row.timeout_ms,
             _client(row, replies),
+            row.user or "-",
             row.frontend.removeprefix("frontend "),
             len(row.ephemerals),
             "-" if row.server is None else row.server,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Final
@@ -56,8 +55,9 @@ def timeline(
     """
     if markdown and as_json:
         raise click.UsageError("specify either --markdown or --json, not both")
-    since_ms = _ms(since)
-    until_ms = None if until is None or until.time_ms is None else _ms(until)  # now: the newest
+    since_ms = options.unix_ms(since)
+    is_open = until is None or until.time_ms is None  # now: the newest
+    until_ms = None if is_open else options.unix_ms(until)
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
     of_all = options.wants_all(members, for_programs=as_json)
@@ -106,10 +106,3 @@ def _text(event: TimelineEvent) -> str:
 
 def _time(event: TimelineEvent) -> str:
     return stamp(event.time_ms / 1000).replace("T", " ").removesuffix("Z")
-
-
-def _ms(moment: Moment | None) -> int | None:
-    """The Unix time of a moment; for `now`, the present time."""
-    if moment is None:
-        return None
-    return int(time.time() * 1000 if moment.time_ms is None else moment.time_ms)

@@ -38,6 +38,7 @@ _OWN = (
     *(pattern.partition("/")[0] for pattern in (*STATE, *LIVE_FILES)),
     *(*SETS, HISTORY_NAME, "history.omit", "backup", "restore-*", "diverged.json"),
     *("timeline.jsonl", "charts.jsonl", "zookeeper_audit.log*", "zookeeper-*-server-*.out"),
+    "known-callers.json",
 )
 """The glob patterns of what a server creates in dataDir and dataLogDir."""
 KEY_FILES = (

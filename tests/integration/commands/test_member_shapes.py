@@ -17,7 +17,7 @@ from zkd.config.servers import parse_membership
 from zkd.ops.archive.callers import Caller
 from zkd.ops.ensemble.reports import QUESTION, of_replies
 from zkd.ops.ensemble.verdict import judge
-from zkd.ops.local import authors, views
+from zkd.ops.local import authors, callers, views
 from zkd.ops.local.member_shapes import BY_ARGUMENTS, SHAPES
 from zkd.ops.local.members import Replies, Silence, ask, checked
 from zkd.ops.local.processes import folder_of_server
@@ -74,6 +74,11 @@ def read_callers(asker: views.Ask, zxid: int, _: int) -> None:
         sorted(ranges)
 
 
+def read_caller_table(asker: views.Ask, *_: int) -> None:
+    known = callers.callers_by(asker, 1)
+    json.dumps([*map(callers.caller_json, known.rows), known.warnings()])
+
+
 def read_facts(asker: views.Ask, *_: int) -> None:
     replies = asker(*QUESTION)
     ensemble_routes.with_own_report({}, 2, replies)
@@ -112,6 +117,7 @@ def read_series(asker: views.Ask, *_: int) -> None:
 READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "authors": read_authors,
     "callers": read_callers,
+    "caller_table": read_caller_table,
     "facts": read_facts,
     "contacts": read_contacts,
     "backups": read_backups,
@@ -121,7 +127,7 @@ READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "id": lambda asker, *_: asker("id", {}),
     "tenants": lambda asker, *_: ensemble_routes.joined_tenants(asker("tenants", {}).answers),
     "connections": lambda asker, _, session: views.connections(
-        asker, [session], watch_paths=9, requests=True
+        asker, [session], watch_paths=9, requests=True, departed=True
     ),
     "top": lambda asker, *_: views.load(asker, 20, with_events=True),
     "slow_requests": lambda asker, *_: views.slow_requests(asker, 20),

@@ -18,7 +18,7 @@ Who sends what to whom:
     storage   -> peer      OPENED, DURABLE, FAILED
                            in an ensemble also SAVED, TRUNCATED, INSTALLED
     storage   -> front-end DURABLE
-    front-end -> admin     CALLERS, TRACES
+    front-end -> admin     CALLERS, SIGHTINGS, TRACES
     admin     -> storage   JOIN, KEEP
     storage   -> admin     DURABLE with what is committed, ten times a second at most
     front-end -> front-end COUNTS, TENANTS
@@ -494,6 +494,17 @@ class CallersMessage(NamedTuple):
     callers: list[tuple[Any, ...]]
 
 
+class SightingsMessage(NamedTuple):
+    """Passes a front-end's changes of the table of callers to the admin process."""
+
+    launch: int
+    serial: int
+    """Counts a launch's messages from 1. A gap means that callers were lost."""
+    forgotten_ms: int
+    """If not 0, the refusals up to this Unix time are cleared before `rows` are merged."""
+    rows: list[Any]
+
+
 class TracesMessage(NamedTuple):
     """Passes a front-end's traces of sampled requests to the admin process."""
 
@@ -558,6 +569,7 @@ KINDS: Final[dict[type, int]] = {
     ConfiguredMessage: 25,
     CallersMessage: 26,
     KeepMessage: 27,
+    SightingsMessage: 28,
     TracesMessage: 31,
     TenantsMessage: 40,
     RoomMessage: 41,

@@ -108,6 +108,16 @@ class SessionConnections(NamedTuple):
     sessions: list[int]
 
 
+class ConnectedCallers(NamedTuple):
+    """Ask for the rows of the connected callers. The front-end first reports its changes."""
+
+
+class Departed(NamedTuple):
+    """Ask for the last clients of these sessions, or of all sessions that were not closed."""
+
+    sessions: list[int] | None
+
+
 class SessionCount(NamedTuple):
     """Ask for the number of connected sessions."""
 
@@ -158,7 +168,8 @@ class AskMembers(NamedTuple):
 Order = Reset | SetTraceMask | ShedConnections | MoveLeader | Flush | Purge
 ConsoleQuery = (
     LastApplied | Znodes | Children | ListSessions | SessionConnections | SessionCount
-    | WatchPaths | RecentRequests | Ephemerals | SlowRequests | CloseSession
+    | WatchPaths | RecentRequests | Ephemerals | SlowRequests | CloseSession | ConnectedCallers
+    | Departed
 )  # fmt: skip
 Query = Statistics | Order | ConsoleQuery | AskMembers
 
@@ -170,7 +181,7 @@ _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
     "applied": LastApplied, "znodes": Znodes, "children": Children, "session_page": ListSessions,
     "sessions": SessionConnections, "session_count": SessionCount, "watch_paths": WatchPaths,
     "ephemerals": Ephemerals, "slow_requests": SlowRequests, "close_session": CloseSession,
-    "recent_requests": RecentRequests,
+    "recent_requests": RecentRequests, "connected_callers": ConnectedCallers, "departed": Departed,
 }  # fmt: skip
 _NAMES: Final[dict[type, str]] = {kind: name for name, kind in (_ORDERS | _CONSOLE).items()}
 

@@ -93,6 +93,12 @@ _CONNECTION: Final = {
     "sent": _whole, "queued": _whole, "last_op": _text, "latency_ms": _number, "watches": _whole,
 }  # fmt: skip
 _IDENTITIES: Final = {"identities": [(_text, _text)]}
+_DEPARTED: Final = {"session": _long, "address": _text, "user": OrNull(_text), "left_ms": _time}
+_CALLER_ROW: Final = {
+    "address": _text, "scheme": _text, "user": _text, "credential": _text, "issuer": _text,
+    "first_seen_ms": _time, "last_seen_ms": _time, "connections": _long, "connected": _long,
+    "session": _long, "refusal": _text, "refused_ms": _time,
+}  # fmt: skip
 _EVENT: Final = {
     "time_ms": _time, "until_ms": _time, "kind": _text, "severity": _text, "text": _text,
     "fields": _event_fields, "event": _text, "server": _text, "process": _text, "count": _whole,
@@ -168,12 +174,14 @@ def _connections(asked: Mapping[str, Any]) -> Shape:
         row = {name: row[name] for name in asked["fields"] if name in row}
     if asked.get("requests"):
         row = row | {"requests": [_RECENT_REQUEST]}
-    return {"rows": [row | {"watch_paths": [_text]} if asked["watch_paths"] else row]}
+    row = row | {"watch_paths": [_text]} if asked["watch_paths"] else row
+    return {"rows": [row], "departed": Added([_DEPARTED])}
 
 
 SHAPES: Final[Mapping[str, Shape]] = {
     "authors": {"callers": [_CALLER], "applied": _long, "records": _flag},
     "callers": {"pages": [{"server": _long, "after": _long, "upto": _long, "callers": [_CALLER]}]},
+    "caller_table": {"began_ms": _time, "dropped_until_ms": _time, "rows": [_CALLER_ROW]},
     "backups": _BACKUPS,
     "contacts": {"time_ms": _time, "leaderless_since_ms": OrNull(_time)}
     | {name: [(_whole, _time)] for name in ("met", "lost", "followed")},

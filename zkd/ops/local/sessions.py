@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from zkd.base.bus.queries import ShedConnections, Statistics
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_long
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.ops.local.processes import ask_at
 from zkd.storage.treefile.schema import unsigned
 
-_FIELDS: Final = ("address", "frontend", "queued", "timeout_ms", "idle_ms")
+_FIELDS: Final = ("address", "frontend", "queued", "timeout_ms", "idle_ms", "user")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,10 @@ class SessionRow:
     queued: int
     ephemerals: tuple[str, ...]
     server: int | None
+    user: str | None = None
+    """The client's users, or the last client's users if there is no connection."""
+    last_client: str | None = None
+    """The address of the last client, if there is no connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,14 +64,18 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
         for conn in answer["connections"]
         if conn["sid"]
     }
-    replies = None
+    replies, others = None, views.Connections({}, Replies())
+    wanted = None if only is None else [wrap_long(only)]
     if of_all and peer["mode"] != "standalone":
-        wanted = None if only is None else [wrap_long(only)]
-        others = views.connections(views.all_members(directory, views.LONG_S), wanted, _FIELDS)
+        ask = views.all_members(directory, views.LONG_S)
+        others = views.connections(ask, wanted, _FIELDS, departed=True)
         replies = others.replies
         for sid, row in others.by_session.items():
             if row["server"] != replies.own_id and sid not in connections:
                 connections[sid] = row | {"expires_ms": now_ms + row["timeout_ms"] - row["idle_ms"]}
+    else:
+        with suppress(OperatorError):  # the admin process adds only users and last clients
+            others = views.connections(views.this_member(directory), wanted, _FIELDS, departed=True)
     # Only the leader tracks global sessions. Another member knows when its own clients last spoke.
     known = connections | {
         session["sid"]: session
@@ -77,6 +87,7 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
     rows = []
     for sid in sorted(known, key=unsigned):
         entry, conn = known[sid], connections.get(sid, {})
+        last = {} if conn else others.departed.get(sid, {})
         if only in (None, unsigned(sid)):
             rows.append(
                 SessionRow(
@@ -88,6 +99,8 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
                     conn.get("queued", 0),
                     tuple(peer.get("ephemerals", {}).get(sid, ())),
                     conn.get("server"),
+                    others.by_session.get(sid, last).get("user"),
+                    last.get("address"),
                 )
             )
     return SessionList(rows, replies)

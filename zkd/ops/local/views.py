@@ -12,7 +12,7 @@ all writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -56,14 +56,13 @@ def of_others(replies: Replies) -> Replies:
 
 def _made[T: (TimelineEvent, TopRow, SessionCost)](kind: type[T], row: Mapping[str, Any]) -> T:
     """An object from its JSON fields, without those that only a later release knows."""
-    return kind(**{field.name: row[field.name] for field in fields(kind) if field.name in row})
+    return kind(**{one.name: row[one.name] for one in fields(kind) if one.name in row})
 
 
 def _rows(replies: Replies, name: str) -> list[dict[str, Any]]:
     """The list `name` of all answers, with the field `server` in each row."""
-    return [
-        row | {"server": sid} for sid, answer in replies.answers.items() for row in answer[name]
-    ]
+    answers = replies.answers.items()
+    return [row | {"server": sid} for sid, answer in answers for row in answer.get(name) or ()]
 
 
 # -- sessions --------------------------------------------------------------------------------------
@@ -98,6 +97,8 @@ class Connections:
 
     by_session: dict[int, Connection]
     replies: Replies
+    departed: dict[int, Connection] = field(default_factory=dict)
+    """On request, the last `address`, `user`, `server` and `left_ms` of unconnected sessions."""
 
 
 def connections(
@@ -107,18 +108,21 @@ def connections(
     watch_paths: int = 0,
     *,
     requests: bool = False,
+    departed: bool = False,
 ) -> Connections:
     """The connections of these sessions, or of all. They have `server`, and the `wanted` fields or
     else all fields. If two members have a session, its client has moved to the later connection."""
     named = sorted(sessions) if sessions is not None and len(sessions) <= NAMED_MAX else None
     names = ["session", "established_ms", *wanted] if wanted else []
     asked = {"sessions": named, "fields": names, "watch_paths": watch_paths, "requests": requests}
-    replies = ask("connections", asked)
+    replies = ask("connections", asked | {"departed": departed})
     rows = sorted(_rows(replies, "rows"), key=lambda row: row["established_ms"])
     by_session = {
         row["session"]: row for row in rows if sessions is None or row["session"] in sessions
     }
-    return Connections(by_session, replies)
+    left = sorted(_rows(replies, "departed"), key=lambda row: row["left_ms"])
+    gone = {row["session"]: row for row in left if row["session"] not in by_session}
+    return Connections(by_session, replies, gone)
 
 
 # -- load ------------------------------------------------------------------------------------------

@@ -13,5 +13,6 @@ Its main loop waits for no plugin: whatever can block has a thread.
 | snapshots | the schedule; a child process takes each one | `snapshots`, `snapshot_child` |
 | events | writes the events of all processes to timeline.jsonl | `process` |
 | history | copies the log and the tree into the history | `history`, `callers` |
+| callers | writes the table of callers to known-callers.json | `known_callers` |
 | authors | copies the other members' callers into the history | `author_collector` |
 """

@@ -38,6 +38,7 @@ TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "facts": facts,
     "session_page": lambda state, asked: state.views.session_page(asked),
     "connections": lambda state, asked: state.views.connections(asked),
+    "caller_table": lambda state, asked: state.views.caller_table(asked),
     "top": lambda state, asked: state.views.top(asked),
     "slow_requests": lambda state, asked: state.views.slow_requests(asked),
     "events": lambda state, asked: state.views.events(asked),

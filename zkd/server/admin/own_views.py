@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict
+from itertools import chain
+from operator import itemgetter
 from typing import Any, Final
 
 from zkd.base.bus.queries import (
+    ConnectedCallers,
+    Departed,
     ListSessions,
     RecentRequests,
     SessionCount,
@@ -27,6 +31,7 @@ from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.console.monitor import Monitor
+from zkd.server.admin.known_callers import KnownCallers
 from zkd.server.admin.standing import Standing
 from zkd.server.admin.thread_queries import ThreadQueries
 from zkd.telemetry.metrics.registry import Dump, merge
@@ -51,8 +56,9 @@ class OwnViews:
     """The answers, and the recent readings that all who ask share. Each topic is the method of the
     same name."""
 
-    def __init__(self, config: Config, queries: ThreadQueries) -> None:
+    def __init__(self, config: Config, queries: ThreadQueries, callers: KnownCallers) -> None:
         self._config = config
+        self._callers = callers
         self._queries = queries
         self.frontends = FrontEnds(config, queries)
         self.monitor = Monitor(config, queries)
@@ -85,11 +91,13 @@ class OwnViews:
         """The connections of `sessions`, or all connections if that is null. Each has only
         `fields`, if these are given, and up to `watch_paths` of the paths that it watches. The
         field `main_user` exists only on request: the one user that `zkd locks` shows. With
-        `requests`, each has its recent requests."""
+        `requests`, each has its recent requests. With `departed`, the answer also has the last
+        clients of the sessions that are not connected."""
         if asked["sessions"] is None:
             rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
             rows = list(self.frontends.sessions(asked["sessions"]).values())
+        departed = self._departed(asked["sessions"], rows) if asked.get("departed") else []
         if "main_user" in asked["fields"]:
             rows = self._with_main_users(rows)
         if fields := asked["fields"]:
@@ -98,7 +106,27 @@ class OwnViews:
             rows = [row | {"watch_paths": self._watched(row["session"], most)} for row in rows]
         if asked.get("requests"):
             rows = [row | {"requests": self._requests(row["session"])} for row in rows]
-        return {"rows": rows}
+        return {"rows": rows, "departed": departed}
+
+    def _departed(self, sessions: list[int] | None, connected: Iterable[Connection]) -> list[Json]:
+        """The last clients of these sessions, or of all abandoned ones. After a restart, only the
+        table of callers knows some, without their ports."""
+        here = {row["session"] for row in connected}
+        gone = None if sessions is None else set(sessions) - here
+        if gone is not None and not gone:
+            return []
+        parts = self.frontends.ask_all(Departed(None if gone is None else list(gone)))
+        known = self._callers.last_clients() | {
+            row["session"]: row for row in sorted(chain(*parts), key=itemgetter("left_ms"))
+        }
+        return [known[session] for session in (gone or known.keys() - here) if session in known]
+
+    def caller_table(self, _: Mapping[str, Any]) -> Json:
+        """This member's table of callers. Without one front-end's callers it would mislead."""
+        parts = self.frontends.ask_all(ConnectedCallers())
+        if len(parts) < len(self.frontends.names):
+            raise ApiError("unavailable", "one of its front-ends did not respond")
+        return self._callers.answer(chain(*parts))
 
     def _requests(self, session: int) -> list[Json]:
         parts = self.frontends.ask_all(RecentRequests(session))
@@ -145,20 +173,19 @@ class OwnViews:
         also the latest events and slow requests."""
         metrics = self.metrics()
         lists = top_lists([metrics], asked["limit"])
+        sessions = [wrap_long(int(name, 16)) for name in lists.session_names()]
         try:
-            clients = self.frontends.sessions(
-                wrap_long(int(name, 16)) for name in lists.session_names()
-            )
+            clients = list(self.frontends.sessions(sessions).values())
+            clients += self._departed(sessions, clients)
         except ApiError:
-            clients = {}
+            clients = []
         events, slow = latest_events(self._config.data_dir) if asked["events"] else ([], [])
         return {
             "lists": asdict(lists),
             "path_depth": self._config.path_stats_max_depth,
             "connections": metrics.get("num_alive_connections"),
             "clients": [
-                {name: row[name] for name in ("session", "address", "user")}
-                for row in clients.values()
+                {name: row[name] for name in ("session", "address", "user")} for row in clients
             ],
             "events": [asdict(event) for event in events[-LATEST_MAX:]],
             "slow": [asdict(event) for event in slow[-LATEST_MAX:]],

@@ -34,6 +34,7 @@ from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.exporters import ExporterRunner
 from zkd.server.admin.history import Recorder
+from zkd.server.admin.known_callers import KnownCallers
 from zkd.server.admin.member_answers import Answering
 from zkd.server.admin.member_reports import MemberState
 from zkd.server.admin.metrics import (
@@ -112,7 +113,8 @@ class Admin:
         count_failure = partial(self.metrics.count, "snapshot_error_count")
         self.snapshots = Snapshots(config, log, queries, count_failure, sockets)
         self.recorder = Recorder(config, log, registry)
-        self.views = OwnViews(config, queries)
+        self._callers = KnownCallers(config, log)
+        self.views = OwnViews(config, queries, self._callers)
         self._authors = AuthorCollector(config, log, self.recorder, queries)
         self.recorder.collect = self._authors.collect
         ports = (listener.getsockname()[1] for listener in child.admin_listeners)
@@ -145,6 +147,7 @@ class Admin:
         threading.Thread(
             target=in_background(self.recorder.run), name="history", daemon=True
         ).start()
+        threading.Thread(target=self._callers.run, name="callers", daemon=True).start()
         if self.config.distributed:
             collect = in_background(self._authors.run)
             threading.Thread(target=collect, name="authors", daemon=True).start()
@@ -213,6 +216,8 @@ class Admin:
                 self._heard(message.durable)
             elif isinstance(message, messages.CallersMessage):
                 self.recorder.callers.add(message.launch, map(Caller._make, message.callers))
+            elif isinstance(message, messages.SightingsMessage):
+                self._callers.take(message, self.child.launches.values())
             elif isinstance(message, messages.TracesMessage):
                 self.traces.take(message.samples)
             elif isinstance(message, messages.ReplyMessage):
@@ -259,7 +264,7 @@ class Admin:
         threads = self.snapshots, self.recorder, self._authors, self.web, self._event_recorder
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (*plugins, *threads)
+            for runner in (*plugins, *threads, self._callers)
             if runner is not None
         ]
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S

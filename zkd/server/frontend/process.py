@@ -203,8 +203,7 @@ class FrontEndProcess:
         child, reporters = self.child, self.reporters
         self.open_queries = OpenQueries(self.bus)
         console = ConsoleQueries(
-            child.name, self.auth, self.clients, self.grant, self.replica, self.writes,
-            reporters.slow_requests, reporters.costs,
+            child.name, self.auth, self.clients, self.grant, self.replica, self.writes, reporters
         )
         self.queries: QueryHandler = QueryHandler(
             child, self.loop, self.log, self.open_queries, self.clients, self.grant, self.replica,
@@ -559,6 +558,7 @@ class FrontEndProcess:
         if self.child.progress:
             self.listener.begin(ready=False)
         if self.child.stopping:
+            self.reporters.sightings.report(self.reporters.callers.admin, monotonic(), last=True)
             self.listener.shut_down()
 
 

@@ -21,11 +21,13 @@ Position = tuple[float | str, int, int]
 
 KEY_CHARS_MAX: Final = 100
 """Texts are sorted by this many characters, because a position becomes a part of a URL."""
+NO_LOGINS: Final = frozenset({"ip", "super", UNDECIDED})
+"""The schemes of the identities that name no user."""
 
 
 def user_in(names: Iterable[tuple[str, str]]) -> str | None:
     """The users among the schemes and names of a client's identities, separated by commas."""
-    users = (name for scheme, name in names if scheme not in ("ip", "super", UNDECIDED))
+    users = (name for scheme, name in names if scheme not in NO_LOGINS)
     return ",".join(users) or None
 
 

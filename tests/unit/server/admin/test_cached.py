@@ -38,7 +38,7 @@ def test_a_report_and_the_timeline_share_one_reading_of_the_events(tmp_path, mon
     monkeypatch.setattr(own_views, "EVENTS_EVERY_S", 3600)
     monkeypatch.setattr(own_views, "read_events", read_events := Mock(return_value=[]))
     config = load(None, {"dataDir": str(tmp_path), "clientPort": "0"})
-    views = own_views.OwnViews(config, Mock())
+    views = own_views.OwnViews(config, Mock(), Mock())
     member_reports.contacts(Mock(config=config, views=views), None)
     assert read_events.call_count == 1
     views.events({"since_ms": 0, "until_ms": None, "limit": None})

@@ -14,7 +14,8 @@ from zkd.base.bus.queries import Reset, Statistics
 from zkd.config import load
 from zkd.server.frontend.counters import BATCHES_A_TICK, CommitMetrics, Counters
 from zkd.server.frontend.metrics import FrontEndMetrics
-from zkd.server.frontend.reporting.request_metrics import LEFT_MAX, parts_of, path_of
+from zkd.server.frontend.reporting.request_metrics import parts_of, path_of
+from zkd.server.frontend.reporting.sightings import LEFT_MAX
 from zkd.telemetry import logs
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.status.answers import Gathered
@@ -69,13 +70,13 @@ def test_the_last_requests_and_their_clients(begin: Begin) -> None:
 
 def test_the_addresses_of_the_last_clients_are_kept(front: InOneProcess) -> None:
     """A session that comes back and leaves again counts as one that left last."""
-    kept = front.frontend.reporters.request_metrics
+    kept = front.frontend.reporters.sightings
     for session in (*range(1, LEFT_MAX + 1), 1, LEFT_MAX + 1):
         client = front.unconnected()
         client.session, client.address = session, ("10.0.0.1", session)
         kept.disconnected(client)
-    assert kept.clients([1, 2, 3]) == {1: ("10.0.0.1", 1), 3: ("10.0.0.1", 3)}
-    assert len(kept.left) == LEFT_MAX
+    assert kept.addresses([1, 2, 3]) == {1: ("10.0.0.1", 1), 3: ("10.0.0.1", 3)}
+    assert len(kept.departed(None)) == LEFT_MAX
 
 
 def test_all_processes_are_asked_and_their_answers_come_together(front: InOneProcess) -> None:

@@ -75,14 +75,15 @@ class ClientConnection:
 
     __slots__ = (
         "_context", "_pause_reasons", "address", "admitted", "answered_at", "asked_session",
-        "asked_timeout_ms", "backlog", "buffer", "delayed_bytes", "drains", "established",
-        "examined", "excess_bytes", "has_read_only", "heard_at", "identities", "is_clickhouse",
-        "last_latency", "last_op", "last_xid", "last_zxid", "latency_max", "latency_min",
-        "latency_sum", "leased", "login", "login_ends", "missing_bytes", "multi_read_max", "muted",
-        "number", "out", "password", "pending", "pending_bytes", "read_only", "received",
-        "reported", "resume_at", "secure", "seen_zxid", "sent", "session", "session_state",
-        "skipped_bytes", "started", "state", "timed", "timeout_ms", "transport", "trusted", "usage",
-        "waited_ms", "watching", "withheld", "write_paused", "yielded",
+        "asked_timeout_ms", "backlog", "buffer", "credential", "delayed_bytes", "drains",
+        "established", "examined", "excess_bytes", "has_read_only", "heard_at", "identities",
+        "is_clickhouse", "issuer", "last_latency", "last_op", "last_xid", "last_zxid",
+        "latency_max", "latency_min", "latency_sum", "leased", "login", "login_ends",
+        "missing_bytes", "multi_read_max", "muted", "number", "out", "password", "pending",
+        "pending_bytes", "read_only", "received", "reported", "resume_at", "secure", "seen_zxid",
+        "sent", "session", "session_state", "skipped_bytes", "started", "state", "timed",
+        "timeout_ms", "transport", "trusted", "usage", "waited_ms", "watching", "withheld",
+        "write_paused", "yielded",
     )  # fmt: skip
 
     def __init__(self, context: ClientContext) -> None:
@@ -128,6 +129,10 @@ class ClientConnection:
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
         """The `identities` last reported to admin as the author of writes; None before that."""
+        self.credential = ""
+        """An opaque fingerprint of the password of a SASL login."""
+        self.issuer = ""
+        """The trusted CA of the client's certificate (zkd/config/tls/anchors.py), or ""."""
         self.login: AuthExchange | None = None
         """The SASL exchange that is in progress, if any."""
         self.login_ends = 0.0
@@ -538,6 +543,8 @@ class Clients:
         self.sessionless: set[ClientConnection] = set()
         self.touched: set[ClientConnection] = set()
         """The connections whose sessions will next be reported to the peer as alive."""
+        self.identified: set[ClientConnection] = set()
+        """The connections whose session or logins the table of callers lacks (sightings.py)."""
         self.unflushed: set[ClientConnection] = set()
         """The connections to flush after the present batch of transactions is applied."""
         self._last_number = 0
@@ -567,6 +574,7 @@ class Clients:
         """Index a connection by the session that it has just received."""
         self.sessionless.discard(client)
         self.sessions[client.session] = client
+        self.identified.add(client)
         self.touched.add(client)
 
     def touch(self, client: ClientConnection, now: float) -> None:

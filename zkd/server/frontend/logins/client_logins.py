@@ -68,6 +68,7 @@ class ClientLogins:
         self._loop = loop
         self._log = log
         self._auth = auth
+        self._clients = clients
         self._to_peer = to_peer
         self._tenants = tenants
         self._metrics = metrics
@@ -217,6 +218,8 @@ class ClientLogins:
         self._identify(client, self._books[client].identities())
 
     def _identify(self, client: ClientConnection, identities: tuple[Identity, ...]) -> None:
+        if client.state != states.CLOSED:  # also for the same user with another password
+            self._clients.identified.add(client)
         if identities == client.identities:
             return
         if login_book.too_long(identities):

@@ -30,6 +30,7 @@ from zkd.base.defects import DEFECTS
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import last_frame
 from zkd.config import Config
+from zkd.config.tls.anchors import Anchors
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.plugins.auth import AuthRegistry
@@ -136,6 +137,7 @@ class TlsPort:
         self.settings = config.client_tls
         self.stores = Stores(config.client_tls, "ssl.", log, tickets=True)
         self.stores.accepting()
+        self.anchors = Anchors()
         require_provider(config, auth)
         self._tasks = tasks
         self._grant = grant
@@ -263,6 +265,7 @@ class TlsTransport(asyncio.Protocol):
         "_early",
         "_ended",
         "_in",
+        "_issuer",
         "_looked_up",
         "_out",
         "_port",
@@ -288,6 +291,7 @@ class TlsTransport(asyncio.Protocol):
         self._in: Any = None
         self._out: Any = None
         self._timer: Any = None
+        self._issuer = ""
         self._early = b""
         """The bytes that have arrived during the handshake, and that no step has been given."""
         self._stepping = False
@@ -357,6 +361,7 @@ class TlsTransport(asyncio.Protocol):
         connection = self._port.acceptor.protocol()
         connection.client.admitted = True
         connection.client.secure = self._secure
+        connection.client.issuer = self._issuer
         transport.set_protocol(connection)
         connection.connection_made(transport)
 
@@ -418,6 +423,9 @@ class TlsTransport(asyncio.Protocol):
                 self._port.stores.forget_sessions()  # or it could never show a renewed certificate
             self._fail("certificate has expired")
             return
+        if self._port.anchors.forget_if_full():
+            self._port.stores.forget_sessions()
+        self._issuer = self._port.anchors.issuer_of(self._tls)
         settings = self._port.settings
         named = settings.hostname_verification and settings.client_hostname_verification
         if not named or self._stands_for_address():

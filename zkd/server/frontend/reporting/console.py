@@ -17,8 +17,7 @@ from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.replica.replica import Replica
-from zkd.server.frontend.reporting.costs import Costs
-from zkd.server.frontend.reporting.slow_requests import SlowRequestLog
+from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.telemetry.status.connections import user_in
 from zkd.tree.errors import ClientRefusal
@@ -47,8 +46,7 @@ class ConsoleQueries:
         grant: Grant,
         replica: Replica,
         writes: WriteQueue,
-        slow_requests: SlowRequestLog,
-        costs: Costs,
+        reporters: Reporters,
     ) -> None:
         self._name = name
         self._auth = auth
@@ -56,7 +54,7 @@ class ConsoleQueries:
         self._grant = grant
         self._replica = replica
         self._writes = writes
-        self._costs = costs
+        self._costs = reporters.costs
         self._handlers: dict[type, Callable[..., Any]] = {
             queries.LastApplied: lambda: replica.applied,
             queries.Znodes: self._znodes,
@@ -67,7 +65,9 @@ class ConsoleQueries:
             queries.WatchPaths: self._watch_paths,
             queries.RecentRequests: self._recent_requests,
             queries.Ephemerals: self._ephemerals,
-            queries.SlowRequests: lambda: list(slow_requests.last),
+            queries.SlowRequests: lambda: list(reporters.slow_requests.last),
+            queries.ConnectedCallers: reporters.connected_callers,
+            queries.Departed: reporters.sightings.departed,
             queries.CloseSession: self._close_session,
         }
         """The handler of each type of query. It takes the query's fields."""

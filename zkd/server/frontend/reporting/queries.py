@@ -156,7 +156,7 @@ class QueryHandler:
         if "metrics" in parts:
             answer["metrics"] = self._dump_metrics()
         if asked.clients:
-            answer["clients"] = self._request_metrics.clients(list(asked.clients))
+            answer["clients"] = self._reporters.sightings.addresses(list(asked.clients))
         if asked.owners:
             answer["owners"] = self._request_metrics.owners(list(asked.owners))
         return answer

@@ -7,6 +7,8 @@ and from `Counters`, which are read four times a second.
 from __future__ import annotations
 
 import asyncio
+from time import monotonic
+from typing import Any
 
 from zkd.base.bus.messages import Txn
 from zkd.plugins.auth import AuthRegistry
@@ -19,6 +21,7 @@ from zkd.server.frontend.replica.replica import Replica
 from zkd.server.frontend.reporting.callers import CallerReports
 from zkd.server.frontend.reporting.costs import Costs
 from zkd.server.frontend.reporting.request_metrics import RequestMetrics
+from zkd.server.frontend.reporting.sightings import Sightings
 from zkd.server.frontend.reporting.slow_requests import Gather, SlowRequestLog
 from zkd.server.frontend.reporting.traces import Traces
 from zkd.server.frontend.writing.audit import Audit, open_audit
@@ -51,6 +54,7 @@ class Reporters:
         self.commit_metrics = CommitMetrics(registry, sampling=config.metrics_sampling)
         self.audit: Audit | None = open_audit(child, log, registry, auth, plugins)
         self.callers = callers = CallerReports(config, child.launch, loop, auth)
+        self.sightings = Sightings(child.launch, auth, clients)
         self.request_metrics = RequestMetrics(
             config, log, registry, counters, auth, clients, replica
         )
@@ -75,7 +79,12 @@ class Reporters:
             self.audit.disconnected(client)
         if client.reported is not None or client.pending:
             self.callers.disconnected(client, self._replica.applied)
-        self.request_metrics.disconnected(client)
+        self.sightings.disconnected(client)
+
+    def connected_callers(self) -> list[Any]:
+        """Bring the admin process's table up to date, and return the rows of connected callers."""
+        self.sightings.report(self.callers.admin, monotonic())
+        return self.sightings.connected()
 
     def applied_after_close(self, txn: Txn) -> None:
         """Report to audit and history a write that was applied after its client disconnected."""
@@ -90,5 +99,6 @@ class Reporters:
         self.request_metrics.tick(late_s)
         self.costs.tick(now)
         self.traces.tick(now)
+        self.sightings.report(self.callers.admin, now)
         self.metrics.tick(late_s, lag)
         self.commit_metrics.tick(self._to_peer.in_flight, self._clients.queue_lengths())

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from itertools import compress
@@ -45,8 +45,6 @@ LAST_MAX: Final = 200
 """The number of sampled requests kept for `zkd requests`, or messageTracker.BufferSize if more."""
 PATH_MAX: Final = 1024
 """The number of leading bytes of a sampled request that are kept, to extract its path."""
-LEFT_MAX: Final = 10_000
-"""The maximum number of sessions whose addresses are kept after their connections have closed."""
 LATENCIES_MAX: Final = 500
 """The maximum number of write latencies per opcode recorded individually in one metrics update."""
 USERS_MAX: Final = 1000
@@ -93,8 +91,6 @@ class RequestMetrics:
         self.last: deque[tuple[Any, ...]] = deque(maxlen=max(LAST_MAX, tracked))
         """The latest sampled requests: time, address, session, opcode, leading bytes, size, number
         of requests that arrived with it, ms taken to handle them all, and xid."""
-        self.left: OrderedDict[int, tuple[str, int]] = OrderedDict()
-        """The client address of each disconnected session. OrderedDict evicts the oldest fast."""
         self._took_s: list[float] = []
         """The sampled read latencies in seconds, since the last call of `count`."""
         self._counted: dict[int, int] = dict.fromkeys(ANSWERED_HERE, 0)
@@ -366,22 +362,6 @@ class RequestMetrics:
             )
             for at, address, session, op, head, size, count, ms, xid in self.last
         ]  # fmt: skip
-
-    def disconnected(self, client: ClientConnection) -> None:
-        """Remember a disconnected session's address, so that `clients` can still return it."""
-        if client.session:
-            self.left.pop(client.session, None)
-            self.left[client.session] = client.address[:2]
-            if len(self.left) > LEFT_MAX:
-                self.left.popitem(last=False)
-
-    def clients(self, sessions: list[int]) -> dict[int, tuple[str, int]]:
-        """Return the client address of each of `sessions` that is or was connected here."""
-        connected = self._clients.sessions
-        here = {
-            session: connected[session].address[:2] for session in sessions if session in connected
-        }
-        return {session: self.left[session] for session in sessions if session in self.left} | here
 
     def owners(self, sessions: list[int]) -> dict[int, tuple[str, str]]:
         """Return the address and user ("" without a login) of each of `sessions` connected here."""

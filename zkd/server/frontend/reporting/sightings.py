@@ -1,0 +1,209 @@
+"""Reports a front-end's callers to the admin process, and remembers who had a session last.
+
+A connect or a login only puts the connection into `Clients.identified`. The next tick or the close
+counts it in the rows of its logins, and one message per tick carries the rows that have changed.
+The rows of connected callers stay here, so no flood can remove them from the table.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from typing import Any, Final
+
+from zkd.base import budget
+from zkd.base.bus.messages import SightingsMessage
+from zkd.base.bus.sockets import Outbox
+from zkd.base.jute.protocol import Op
+from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.logins import SASL
+from zkd.server.frontend.connections.client import ClientConnection, Clients, format_address
+from zkd.server.frontend.connections.states import HELD
+from zkd.telemetry.status.caller_table import REFRESH_MS, UNVERIFIED
+from zkd.telemetry.status.connections import NO_LOGINS
+
+TEXT_CHARS: Final = 256
+"""The length at which a user's name or a refusal is cut. Clients choose both."""
+LOGINS_MAX: Final = 16
+"""The most rows of one connection. If it has more logins, the table counts as incomplete."""
+LOGIN_WITHIN_S: Final = 2.0
+"""For this time, a silent connection without a login gets no row, because a login may follow."""
+LEFT_MAX: Final = budget.LAST_CLIENTS.most // 2 // (4 * TEXT_CHARS + 600)
+"""The number of closed sessions whose clients are remembered, and also of abandoned sessions."""
+
+
+class Sighting:
+    """The row of a caller that is connected, or whose last changes are not reported yet."""
+
+    def __init__(self, key: Any, since_ms: int) -> None:
+        self.key = key
+        self.since_ms = since_ms
+        self.unreported = 0
+        """The number of connections since the last report."""
+        self.connected = 0
+        self.session = 0
+        self.refusal = ""
+        self.refused_ms = 0
+
+    def fields(self, now_ms: int, connections: int, connected: int) -> Any:
+        """Return the fields of a `CallerRow`."""
+        times = (min(self.since_ms, now_ms), now_ms)
+        rest = (connections, connected, self.session, self.refusal, self.refused_ms)
+        return (*self.key, *times, *rest)
+
+
+class Sightings:
+    """The callers of one front-end. Call `report` periodically."""
+
+    def __init__(self, launch: int, auth: AuthRegistry, clients: Clients) -> None:
+        self._launch = launch
+        self._auth = auth
+        self._clients = clients
+        self._rows: dict[Any, Sighting] = {}
+        self._rows_of: dict[ClientConnection, list[Sighting]] = {}
+        self._changed: set[Sighting] = set()
+        self._serial = 0
+        self._forgotten_ms = 0
+        self._refresh_at = 0.0
+        self._closed: OrderedDict[int, Any] = OrderedDict()
+        """By session: the last client's address and users, and the time at which it left."""
+        self._abandoned: OrderedDict[int, Any] = OrderedDict()
+        """The same for sessions that were not closed, which may hold locks. They are kept apart, so
+        that a flood of short sessions does not displace them."""
+
+    def would_refuse(self, client: ClientConnection, refusal: str) -> None:
+        """Note in a client's rows that a trial would have refused it. `refusal` is a word, or an
+        operation and its path with a space between them."""
+        if client in self._clients.identified:
+            self._count(client)
+        for row in self._rows_of.get(client, []):
+            row.refusal, row.refused_ms = refusal[:TEXT_CHARS], int(time.time() * 1000)
+            self._changed.add(row)
+
+    def forget_refusals(self) -> None:
+        """Clear the refusals in this member's table. Each front-end must call this."""
+        self._forgotten_ms = int(time.time() * 1000)
+        for row in self._rows.values():
+            row.refusal, row.refused_ms = "", 0
+
+    def disconnected(self, client: ClientConnection) -> None:
+        """Count the end of a connection. A certificate makes a caller even without a session."""
+        if client in self._clients.identified or (client.issuer and not client.session):
+            self._count(client)
+        users: list[str] = []
+        for row in self._rows_of.pop(client, []):
+            row.connected -= 1
+            row.session = client.session or row.session
+            self._changed.add(row)
+            users.append(row.key[2])
+        if client.session:
+            self._abandoned.pop(client.session, None)
+            left = self._closed if client.last_op == Op.CLOSE_SESSION else self._abandoned
+            left[client.session] = (client.address, ",".join(users)[:TEXT_CHARS], time.time())
+            if len(left) > LEFT_MAX:
+                left.popitem(last=False)
+
+    def _count(self, client: ClientConnection) -> None:
+        """Move a connection to the rows of its present logins."""
+        self._clients.identified.discard(client)
+        if client.trusted:
+            return
+        before = self._rows_of.get(client, [])
+        rows: list[Sighting] = []
+        for key in self._keys(client):
+            row = self._rows.get(key)
+            if row is None:
+                row = self._rows[key] = Sighting(key, int(client.established * 1000))
+            rows.append(row)
+            if row not in before:
+                row.unreported += 1
+                row.connected += 1
+                row.session = client.session or row.session
+                self._changed.add(row)
+        for row in before:
+            if row not in rows:
+                row.connected -= 1
+                self._changed.add(row)
+        self._rows_of[client] = rows
+
+    def _keys(self, client: ClientConnection) -> list[Any]:
+        """Return the distinct keys of a connection's rows, which have no secrets."""
+        auth, address = self._auth, client.address[0]
+        logins = [identity for identity in client.identities if identity[0] not in NO_LOGINS]
+        keys: list[Any] = []
+        if len(logins) > LOGINS_MAX:
+            logins.sort(key=_is_unverified)
+        for scheme, id_ in auth.without_groups(logins) if logins else logins:
+            user = (auth.user_name(scheme, id_) or auth.redact(scheme, id_))[:TEXT_CHARS]
+            key = (
+                address,
+                scheme,
+                user,
+                client.credential if scheme == SASL else "",
+                client.issuer,
+            )
+            if key in keys:
+                continue
+            if len(keys) == LOGINS_MAX:
+                self._serial += 1  # the admin process takes the gap for a loss
+                break
+            keys.append(key)
+        return keys or [(address, "", "", "", client.issuer)]
+
+    def report(self, admin: Outbox | None, now: float, *, last: bool = False) -> None:
+        """Send the changed rows to the admin process; with `last`, all rows."""
+        for client in list(self._clients.identified):
+            if last or _has_logged_in_or_declined(client):
+                self._count(client)
+        if last or now >= self._refresh_at:
+            self._refresh_at = now + REFRESH_MS / 1000
+            self._changed.update(self._rows.values())
+        if not self._changed and not self._forgotten_ms:
+            return
+        now_ms, rows = int(time.time() * 1000), []
+        for row in self._changed:
+            rows.append(row.fields(now_ms, row.unreported, 0))
+            row.unreported = 0
+            if not row.connected:
+                del self._rows[row.key]
+        self._serial += 1
+        if admin is not None:
+            admin.send(SightingsMessage(self._launch, self._serial, self._forgotten_ms, rows))
+        self._changed.clear()
+        self._forgotten_ms = 0
+
+    def connected(self) -> list[Any]:
+        """Return the rows of the connected callers, without the connections that they add up."""
+        now_ms = int(time.time() * 1000)
+        return [row.fields(now_ms, 0, row.connected) for row in self._rows.values()]
+
+    def addresses(self, sessions: list[int]) -> dict[int, Any]:
+        """Return the client address of each of `sessions` that is or was connected here."""
+        connected = self._clients.sessions
+        here = {session: connected[session].address for session in sessions if session in connected}
+        return {session: left[0] for session, left in self._left(sessions).items()} | here
+
+    def departed(self, sessions: list[int] | None) -> list[dict[str, Any]]:
+        """Return the last clients of these sessions, or else of all abandoned sessions."""
+        chosen = self._abandoned if sessions is None else self._left(sessions)
+        return [
+            {"session": session, "address": format_address(address), "user": user or None}
+            | {"left_ms": int(at * 1000)}
+            for session, (address, user, at) in chosen.items()
+        ]
+
+    def _left(self, sessions: list[int]) -> dict[int, Any]:
+        both = (self._abandoned, self._closed)
+        return {session: left[session] for left in both for session in sessions if session in left}
+
+
+def _is_unverified(identity: Any) -> bool:
+    return bool(identity[0] == UNVERIFIED)
+
+
+def _has_logged_in_or_declined(client: ClientConnection) -> bool:
+    """Return whether a connection has a login, or has shown that it works without one."""
+    if client.last_xid > 0 or any(scheme not in NO_LOGINS for scheme, _ in client.identities):
+        return True
+    is_logging_in = client.state == HELD or client.login is not None
+    return not is_logging_in and abs(time.time() - client.established) > LOGIN_WITHIN_S
