@@ -95,9 +95,8 @@ values while large writes flow. It is returned to the system."""
 # -- clients -----------------------------------------------------------------------------------
 
 TLS_PEERS: Final = Bound(1, 4 * MIB)
-"""The certificates that have passed the revocation lists of one TLS context, and also those whose
-issuers a front-end remembers. The context is replaced, so that each peer's next handshake is a full
-one."""
+"""The certificates that have passed the revocation lists of one TLS context; also those whose CA a
+front-end remembers. The context is replaced, so that each peer's next handshake is a full one."""
 FAILING_LOGINS: Final = Bound(1, 4 * MIB)
 """The logins that the back end of one auth provider has not answered, in one process. The oldest
 are forgotten, so that their next attempt calls the provider."""

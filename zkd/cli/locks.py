@@ -85,12 +85,13 @@ def _print(locks: list[dict[str, Any]]) -> None:
 
 def _cells(state: str, contender: Mapping[str, Any], now_ms: float) -> tuple[str, ...]:
     identity = contender["member"] or contender["identity"] or "-"
+    last = contender["last_client"]
     return (
         state,
         contender["mode"],
         f"{duration(max(0, now_ms - contender['since_ms']))} ago",
         contender["session"] or "persistent",
-        contender["client"] or "unknown",
+        contender["client"] or (f"{last} (disconnected)" if last else "unknown"),
         contender["user"] or "-",
         identity[:SHOWN_MAX] + "..." * (len(identity) > SHOWN_MAX),
         "-" if contender["server"] is None else str(contender["server"]),

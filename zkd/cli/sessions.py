@@ -13,10 +13,11 @@ from zkd.cli import options
 from zkd.cli.tables import show
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
-from zkd.ops.local.callers import CallerList, caller_json, callers_by, read_callers
+from zkd.ops.local.callers import CallerList, caller_json, callers_by
 from zkd.ops.local.members import Replies
 from zkd.ops.local.sessions import SessionRow, sessions_at, shed_at
-from zkd.ops.local.views import this_member
+from zkd.ops.local.views import LONG_S, all_members, this_member
+from zkd.telemetry.status.caller_table import CallerRow
 
 
 @click.command()
@@ -24,9 +25,7 @@ from zkd.ops.local.views import this_member
 @click.option("--callers", is_flag=True, help="List who has connected, by address and login.")
 @options.since("Only callers seen at or after this time or age, such as 2h.", type=options.TIME)
 @click.option("--refused", is_flag=True, help="Only callers that a trial would have refused.")
-@options.members(
-    "Include all members, or only this server. [default: all; this with --json but no --callers]"
-)
+@options.members()
 @options.server()
 @options.as_json()
 def sessions(
@@ -46,20 +45,16 @@ def sessions(
     --session works on every member, even while the client is disconnected. In that case a follower
     or observer reports expires_in_ms as null.
 
-    --callers also lists clients that have left, and warns if the list may be incomplete.
+    --callers also lists clients that have left. It covers all members, also with --json.
     """
+    if (callers and session is not None) or (not callers and (since or refused)):
+        raise click.UsageError("--since and --refused require --callers, which excludes --session")
     if callers:
-        if session is not None:
-            raise click.UsageError("--session cannot be combined with --callers")
-        since_ms = options.unix_ms(since) or 0
-        if members == "this":
-            known = callers_by(this_member(target.sockets), since_ms)
-        else:
-            known = read_callers(target.sockets, since_ms)
+        sockets = target.sockets
+        ask = this_member(sockets) if members == "this" else all_members(sockets, LONG_S)
+        known = callers_by(ask, options.unix_ms(since) or 0)
         _print_callers(known, only_refused=refused, as_json=as_json)
         return
-    if since is not None or refused:
-        raise click.UsageError("--since and --refused require --callers")
     of_all = options.wants_all(members, for_programs=as_json)
     rows = sessions_at(target.sockets, session, of_all=of_all)
     replies = rows.replies or Replies()
@@ -83,30 +78,20 @@ def _print_callers(known: CallerList, *, only_refused: bool, as_json: bool) -> N
     if as_json:
         options.print_json({"callers": list(map(caller_json, rows)), **known.completeness_json()})
         return
-    now_ms = time.time() * 1000
-    columns = {
-        "Address": [row.address for row in rows],
-        "Login": [f"{row.scheme}:{row.user}" if row.scheme else "none" for row in rows],
-        "Connected": [str(row.connected) for row in rows],
-        "Connections": [str(row.connections) for row in rows],
-        "Last seen": [
-            "now" if row.connected else f"{duration(max(0, now_ms - row.last_seen_ms))} ago"
-            for row in rows
-        ],
-        "Credential": [row.credential for row in rows],
-        "Issuer": [row.issuer for row in rows],
-        "Would be refused": [row.refusal for row in rows],
-    }
-    shown = {title: cells for title, cells in columns.items() if any(cells) or not rows}
-    show(
-        list(shown),
-        zip(*([cell or "-" for cell in cells] for cells in shown.values()), strict=True),
-    )
+    titles = ["Address", "Login", "Connected", "Last seen", "Credential", "Issuer", "Refusal"]
+    show(titles, map(_caller_cells, rows))
+
+
+def _caller_cells(row: CallerRow) -> list[str]:
+    age = duration(max(0, time.time() * 1000 - row.last_seen_ms))
+    login = f"{row.scheme}:{row.user}" if row.scheme else "none"
+    seen = (str(row.connected), "now" if row.connected else f"{age} ago")
+    return [row.address, login, *seen, row.credential or "-", row.issuer or "-", row.refusal or "-"]
 
 
 def _client(row: SessionRow, replies: Replies | None) -> str:
     if row.last_client:
-        return f"{row.last_client} (disconnected{' here' if replies is None else ''})"
+        return f"{row.last_client} (disconnected)"
     if row.client or replies is None:
         return row.client or "not connected here"
     return "unknown" if replies.silent else "not connected"

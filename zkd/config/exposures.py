@@ -36,9 +36,8 @@ STATE = tuple(f"{name}*" for name in (LOG_NAME, OLD_LOG_NAME, TREES, f"{SNAPSHOT
 """The files of dataDir and dataLogDir that hold znodes."""
 _OWN = (
     *(pattern.partition("/")[0] for pattern in (*STATE, *LIVE_FILES)),
-    *(*SETS, HISTORY_NAME, "history.omit", "backup", "restore-*", "diverged.json"),
+    *(*SETS, HISTORY_NAME, "history.omit", "backup", "restore-*", "diverged.json", "*callers.json"),
     *("timeline.jsonl", "charts.jsonl", "zookeeper_audit.log*", "zookeeper-*-server-*.out"),
-    "known-callers.json",
 )
 """The glob patterns of what a server creates in dataDir and dataLogDir."""
 KEY_FILES = (

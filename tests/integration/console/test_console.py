@@ -21,6 +21,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 from playwright.sync_api import Browser, expect
 
+from tests.harness import wire
 from tests.harness.admin import ON, OPERATED, Api, ask, port_of
 from tests.harness.process_tree import still
 from tests.harness.servers import ROOT, free_port
@@ -303,6 +304,34 @@ def test_the_costliest_client_leads_to_its_requests(tab: Tab, server: testing.Se
     client.stop()
 
 
+def test_short_sessions_and_a_crashed_holder_have_names(tab: Tab, server: testing.Server) -> None:
+    def logged_in(user: str) -> wire.Client:
+        client = wire.Client(server.port, timeout_ms=60_000)
+        client.ask(wire.AUTH, wire.auth("digest", f"{user}:secret".encode()))
+        return client
+
+    def poll_once() -> bool:
+        with logged_in("cron") as client:
+            for _ in range(50):
+                client.call(wire.EXISTS, wire.watched("/app/nothing/here"))
+            client.close()
+        return all(tab.page.locator(kind).filter(has_text=text).count() for kind, text in tops)
+
+    tops = [(".users", "cron"), (".costly_clients", "cron"), (".costly_paths", "Missing or hidden")]
+    tab.open("top")
+    until(poll_once)
+    tab.press(tab.page.locator(".users").get_by_role("link", name="cron"))
+    tab.shows("digest:cron", "1 of 1")
+    with logged_in("crashed") as holder:
+        holder.ask(wire.CREATE, wire.create("/crashed-lock", b"", wire.OPEN, 1))
+    tab.open("locks", path="/crashed-lock")
+    tab.shows("crashed 127.0.0.1:", "Disconnected")
+    tab.press(tab.link(hex(holder.session.session)))
+    tab.shows("Its last client was crashed 127.0.0.1:")
+    resumed = {"session": holder.session.session, "password": holder.session.password}
+    wire.Client(server.port, **resumed).close()
+
+
 @pytest.mark.suite("console")
 def test_an_unfinished_count_marks_all_its_figures(visitor: Tab, port: int) -> None:
     size = {"path": "/app", "znodes": 5002, "bytes": 575_000, "complete": False}
@@ -336,6 +365,7 @@ def test_what_clients_chose_is_only_text(tab: Tab, server: testing.Server) -> No
         ("tree", {"q": MARKUP}, [name]),
         ("sessions", {}, ["Identity", MARKUP]),
         ("sessions", {"id": session_of(client)}, ["Identities", name]),
+        ("sessions", {"view": "callers"}, ["Last seen", f"digest:{MARKUP}"]),
         ("locks", {}, ["Holding", name, f"Solr overseer: {MARKUP}\\u202e"]),
         ("top", {}, ["Most watched", name]),
         ("sessions", {"id": f"../{MARKUP}"}, ["is not a session ID"]),

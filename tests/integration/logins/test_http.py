@@ -224,6 +224,7 @@ LOWEST = {
     "GET /commands/initial_configuration": "mon",
     "GET /api/v1/overview": "mon",
     "GET /api/v1/sessions": "mon",
+    "GET /api/v1/callers": "mon",
     "GET /commands/snapshot?streaming=false": "bak",
     "GET /commands/stat_reset": "adm",
     "GET /commands/set_trace_mask?traceMask=306": "adm",

@@ -101,7 +101,7 @@ def test_no_output_has_a_secret(tmp_path: Path) -> None:
         for path, methods in json.loads(got(admin, "/openapi.json"))["paths"].items():
             if "get" in methods and "{" not in path and not path.endswith(("snap", "snapshot")):
                 outputs[path] = got(admin, path)
-        for name in ("me", "overview", "timeline", "sessions", "top", "history?path=/a"):
+        for name in ("me", "overview", "timeline", "sessions", "callers", "top", "history?path=/a"):
             outputs[name] = got(admin, f"/api/v1/{name}")
         outputs["words"] = client.command(b"conf") + client.command(b"envi")
         for name, pid in zkd.pids().items():

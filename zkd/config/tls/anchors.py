@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import ssl
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Final
 
@@ -15,7 +16,6 @@ from zkd.base import budget
 
 UNKNOWN_ISSUER: Final = "unknown"
 """The issuer of a resumed TLS session whose first handshake is forgotten. It can be any CA."""
-SUBJECT_CHARS: Final = 200
 PEERS_MAX: Final = budget.TLS_PEERS.of(budget.SMALL_BUDGET) // 128
 """One entry of a dictionary and its number take at most 128 bytes."""
 
@@ -27,7 +27,7 @@ def issuer_text(der: bytes) -> str:
     try:
         ca = x509.load_der_x509_certificate(der)
         key = ca.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-        subject = ca.subject.rfc4514_string()[:SUBJECT_CHARS]
+        subject = ca.subject.rfc4514_string()
     except ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion:
         return f"certificate {hashlib.sha256(der).hexdigest()[:16]}"  # OpenSSL is more lenient
     return f"{subject} (key {hashlib.sha256(key).hexdigest()[:16]})"
@@ -36,7 +36,8 @@ def issuer_text(der: bytes) -> str:
 class Anchors:
     """Remembers the issuers of peers, because a resumed TLS session has no chain."""
 
-    def __init__(self) -> None:
+    def __init__(self, void_tickets: Callable[[], None]) -> None:
+        self._void_tickets = void_tickets
         self._by_certificate: dict[int, str] = {}
 
     def issuer_of(self, connection: ssl.SSLObject) -> str:
@@ -45,12 +46,8 @@ class Anchors:
         if not presented:
             return ""
         if not connection.session_reused:
+            if len(self._by_certificate) >= PEERS_MAX:
+                self._by_certificate.clear()
+                self._void_tickets()
             self._by_certificate[hash(presented)] = issuer_text(connection.get_verified_chain()[-1])
         return self._by_certificate.get(hash(presented), UNKNOWN_ISSUER)
-
-    def forget_if_full(self) -> bool:
-        """Forget the peers if they exceed their bound. The caller must then void their tickets."""
-        is_full = len(self._by_certificate) > PEERS_MAX
-        if is_full:
-            self._by_certificate.clear()
-        return is_full

@@ -56,7 +56,7 @@ class Report:
     refused: list[str]
     unseen: list[str]
     replies: Replies
-    """Names the silent members, if the client of a session is unknown."""
+    """Names the silent members, if a session has no known connection."""
     exists: bool = True
     has_unknown_clients: bool = False
 
@@ -86,7 +86,8 @@ def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
         for lock in search.locks
     ]
     unseen, unknown = sorted({*search.unseen} - {*search.refused}), sessions - owners.keys()
-    replies = replies if unknown else Replies()
+    if not unknown and all(owner.is_connected for owner in owners.values()):
+        replies = Replies()
     return Report(held, search.refused, unseen, replies, has_unknown_clients=bool(unknown))
 
 
@@ -97,9 +98,10 @@ def _described(contender: Contender, search: Search, owners: Mapping[int, Owner]
         "mode": contender.mode,
         "member": contender.member or None,
         "session": hex(unsigned(contender.session)) if contender.session else None,
-        "client": owner and owner.address,
+        "client": owner.address if owner and owner.is_connected else None,
+        "last_client": owner.address if owner and not owner.is_connected else None,
         "user": (owner and owner.user) or None,
-        "server": owner and owner.server,
+        "server": owner.server if owner and owner.is_connected else None,
         "identity": search.identities.get(contender.path),
         "since": stamp(contender.since_ms / 1000),
         "since_ms": contender.since_ms,
@@ -108,12 +110,13 @@ def _described(contender: Contender, search: Search, owners: Mapping[int, Owner]
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """A connected client. `user` is empty if it has not logged in, or the server does not say.
+    """A session's client. `user` is empty if it has not logged in, or the server does not say.
     `server` is the ID of its member; None for a standalone server, or if the ID is not known."""
 
     address: str
     user: str = ""
     server: int | None = None
+    is_connected: bool = True
 
 
 def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owner], Replies]:
@@ -126,6 +129,7 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
     owners: dict[int, Owner] = {}
     replies: Replies | None = None
     by_words: dict[str, dict[int, Owner]] = {}
+    departed: dict[int, Owner] = {}
 
     def wanted() -> set[int]:
         return {session for session in sessions if session not in owners}
@@ -134,18 +138,21 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
         nonlocal replies
         try:
             sockets = sockets_at(target, server)
-            own, is_member = _by_sockets(sockets, wanted(), target.timeout_s)
+            own = _by_sockets(sockets, wanted(), target.timeout_s)
         except OperatorError, OSError, ZMQError:
             by_words[server] = _by_word(server, target)
             owners.update(by_words[server] | owners)
             return
         owners.update(own)
-        if is_member and replies is None and wanted():
+        if replies is None and wanted():
             with suppress(OperatorError):
-                others = views.connections(views.all_members(sockets), wanted(), _FIELDS)
+                members = views.all_members(sockets)
+                others = views.connections(members, wanted(), _FIELDS, departed=True)
                 replies = others.replies
                 for session, row in others.by_session.items():
-                    owners[session] = Owner(row["address"], row["main_user"], row["server"])
+                    owners[session] = Owner(row["address"], row["main_user"], row["server"] or None)
+                for session, row in others.departed.items():
+                    departed[session] = Owner(row["address"], row["user"] or "", is_connected=False)
 
     for server in given:
         if wanted():
@@ -165,20 +172,16 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
                         if owners[session] is owner
                     }
     known = {session: owners[session] for session in sessions if session in owners}
-    return known, replies or Replies()
+    return departed | known, replies or Replies()
 
 
-def _by_sockets(
-    sockets: Path, sessions: Collection[int], timeout_s: float
-) -> tuple[dict[int, Owner], bool]:
-    """Ask a zkd server of this machine, which needs no word on a whitelist. Also returns whether
-    the server may have other members."""
+def _by_sockets(sockets: Path, sessions: Collection[int], timeout_s: float) -> dict[int, Owner]:
+    """Ask a zkd server of this machine, which needs no word on a whitelist."""
     answers, _ = answers_at(sockets, Statistics(owners=list(sessions)), timeout_s)
     peer = answers.get("peer", {})
-    is_member = peer.get("mode") != "standalone"
-    server = peer.get("server_id") if is_member else None
+    server = None if peer.get("mode") == "standalone" else peer.get("server_id")
     owners = (answer.get("owners", {}).items() for answer in answers.values())
-    return {sid: Owner(at, user, server) for some in owners for sid, (at, user) in some}, is_member
+    return {sid: Owner(at, user, server) for some in owners for sid, (at, user) in some}
 
 
 def _by_word(server: str, target: Target) -> dict[int, Owner]:

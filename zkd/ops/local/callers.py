@@ -23,35 +23,24 @@ class CallerList:
     """The beginning of the period that was asked for; 0 for all time."""
     dropped_until_ms: int
     """A caller that was last seen at or before this time may be missing; 0 if none is."""
-    began_ms: int
-    """The time since which all members that have answered keep their tables."""
 
     @property
     def is_complete(self) -> bool:
         """Whether all members have answered, and none has lost a caller of the period."""
-        return not self.replies.silent and self.dropped_until_ms <= self.since_ms
+        return not self.replies.silent and self.dropped_until_ms < max(self.since_ms, 1)
 
     def warnings(self) -> list[str]:
         """One line for each reason why a caller may be missing, for a command's standard error."""
         lines = self.replies.warnings()
-        if self.dropped_until_ms > self.since_ms:
-            lines.append(
-                f"warning: callers last seen up to {stamp(self.dropped_until_ms / 1000)} may be "
-                "missing, because a member's table was full or has lost rows"
-            )
-        if 0 < self.since_ms < self.began_ms:
-            began = stamp(self.began_ms / 1000)
-            lines.append(f"warning: a member has recorded its callers only since {began}")
+        if self.dropped_until_ms >= max(self.since_ms, 1):
+            until = stamp(self.dropped_until_ms / 1000)
+            lines.append(f"warning: a member's table may lack callers last seen up to {until}")
         return lines
 
     def completeness_json(self) -> dict[str, Any]:
         """The JSON fields that say which callers may be missing."""
-        return {
-            "complete": self.is_complete,
-            "dropped_until_ms": self.dropped_until_ms or None,
-            "began_ms": self.began_ms or None,
-            "silent_members": self.replies.silent_json(),
-        }
+        fields = {"complete": self.is_complete, "dropped_until_ms": self.dropped_until_ms or None}
+        return fields | {"silent_members": self.replies.silent_json()}
 
 
 def read_callers(sockets: Path, since_ms: int = 0) -> CallerList:
@@ -66,24 +55,15 @@ def callers_by(ask: views.Ask, since_ms: int = 0) -> CallerList:
     answers = replies.answers.values()
     for answer in answers:
         table.add(CallerRow(*map(row.get, CallerRow._fields)) for row in answer["rows"])
-    rows = [
-        row._replace(connections=max(row.connections, row.connected))  # if its row was dropped
-        for row in table.rows.values()
-        if row.connected or row.last_seen_ms >= since_ms
-    ]
+    rows = [row for row in table.rows.values() if row.connected or row.last_seen_ms >= since_ms]
     rows.sort(key=lambda row: (not row.connected, 0 if row.connected else -row.last_seen_ms, row))
-    dropped_until_ms, began_ms = (
-        max((answer[name] for answer in answers), default=0)
-        for name in ("dropped_until_ms", "began_ms")
-    )
-    return CallerList(rows, replies, since_ms, dropped_until_ms, began_ms)
+    dropped_until_ms = max((answer["dropped_until_ms"] for answer in answers), default=0)
+    return CallerList(rows, replies, since_ms, dropped_until_ms)
 
 
 def caller_json(row: CallerRow) -> dict[str, Any]:
     """Return a row as `zkd sessions --callers --json` and the console's API list it."""
     return row._asdict() | {
-        "first_seen": stamp(row.first_seen_ms / 1000),
         "last_seen": stamp(row.last_seen_ms / 1000),
         "session": hexadecimal(row.session) if row.session else None,
-        "refused_ms": row.refused_ms or None,
     }

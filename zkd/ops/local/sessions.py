@@ -75,7 +75,8 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
                 connections[sid] = row | {"expires_ms": now_ms + row["timeout_ms"] - row["idle_ms"]}
     else:
         with suppress(OperatorError):  # the admin process adds only users and last clients
-            others = views.connections(views.this_member(directory), wanted, _FIELDS, departed=True)
+            ask, alone = views.this_member(directory), peer["mode"] == "standalone"
+            others = views.connections(ask, wanted, _FIELDS, departed=alone)
     # Only the leader tracks global sessions. Another member knows when its own clients last spoke.
     known = connections | {
         session["sid"]: session

@@ -20,6 +20,7 @@ from zkd.config.kinds import show_ms
 from zkd.ops.archive.callers import read_journal
 from zkd.ops.client.target import Target
 from zkd.ops.local import views as member_views
+from zkd.ops.local.callers import read_callers
 from zkd.ops.local.histories import history_store
 from zkd.ops.local.processes import ask, folder_of_server, recent_callers
 from zkd.ops.sql import history, sessions, znodes
@@ -47,7 +48,7 @@ LONGEST_MS: Final = 365 * 86_400_000
 def all_views(target: Target | None = None) -> Sequence[View]:
     """Return the views, with the settings of the target's server if it has one."""
     settings = TreeSettings() if target is None or target.stored else tree_settings(target.files)
-    return znodes.view(settings), sessions.VIEW, history.VIEW
+    return znodes.view(settings), sessions.VIEW, sessions.CALLERS, history.VIEW
 
 
 @contextmanager
@@ -150,6 +151,11 @@ def _sources(
             opened = stack.enter_context(target.history())
             server = None if target.stored else target.files
             sources[history.VIEW.name] = partial(history.rows, opened, server, set())
+        if sessions.CALLERS.name in views:
+            listed = read_callers(target.sockets)
+            for line in listed.warnings():
+                warn(f"zkd: {line}")
+            sources[sessions.CALLERS.name] = lambda *_: iter(listed.rows)
         if znodes.NAME in views or sessions.VIEW.name in views:
             if target.stored:
                 mend = "specify a server's CONFIG or dataDir; a backup has only the history view"

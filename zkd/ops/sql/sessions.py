@@ -1,4 +1,4 @@
-"""The view `sessions`."""
+"""The views `sessions` and `callers`."""
 
 from __future__ import annotations
 
@@ -45,6 +45,25 @@ VIEW: Final = View(
         Column("requests", INTEGER, "packets on this connection", lambda row: row.requests),
     ],
     "id",
+    1e3,
+)
+CALLERS: Final = View(
+    "callers",
+    "One row for each login and address that has connected to the ensemble.",
+    [
+        Column("address", TEXT, "the client's address, without a port", lambda row: row.address),
+        Column("scheme", TEXT, "the login's scheme; empty without a login", lambda row: row.scheme),
+        Column("user", TEXT, "the login's user; empty without a login", lambda row: row.user),
+        Column("credential", TEXT, "which SASL password, or empty", lambda row: row.credential),
+        Column("issuer", TEXT, "its certificate's trusted CA, or empty", lambda row: row.issuer),
+        Column("first_seen", TIME, "when it first connected", lambda r: time_of(r.first_seen_ms)),
+        Column("last_seen", TIME, "when it was last connected", lambda r: time_of(r.last_seen_ms)),
+        Column("connections", INTEGER, "its connections so far", lambda row: row.connections),
+        Column("connected", INTEGER, "its present connections", lambda row: row.connected),
+        Column("session", HEX, "its last session", lambda row: row.session or None),
+        Column("refusal", TEXT, "what a trial would have refused", lambda row: row.refusal or None),
+    ],
+    "address, scheme, user, credential, issuer",
     1e3,
 )
 

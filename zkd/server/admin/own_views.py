@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict
 from itertools import chain
-from operator import itemgetter
 from typing import Any, Final
 
 from zkd.base.bus.queries import (
@@ -92,12 +91,12 @@ class OwnViews:
         `fields`, if these are given, and up to `watch_paths` of the paths that it watches. The
         field `main_user` exists only on request: the one user that `zkd locks` shows. With
         `requests`, each has its recent requests. With `departed`, the answer also has the last
-        clients of the sessions that are not connected."""
+        clients that have left these sessions, or else any abandoned session."""
         if asked["sessions"] is None:
             rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
             rows = list(self.frontends.sessions(asked["sessions"]).values())
-        departed = self._departed(asked["sessions"], rows) if asked.get("departed") else []
+        left = self.frontends.ask_all(Departed(asked["sessions"])) if asked.get("departed") else []
         if "main_user" in asked["fields"]:
             rows = self._with_main_users(rows)
         if fields := asked["fields"]:
@@ -106,20 +105,7 @@ class OwnViews:
             rows = [row | {"watch_paths": self._watched(row["session"], most)} for row in rows]
         if asked.get("requests"):
             rows = [row | {"requests": self._requests(row["session"])} for row in rows]
-        return {"rows": rows, "departed": departed}
-
-    def _departed(self, sessions: list[int] | None, connected: Iterable[Connection]) -> list[Json]:
-        """The last clients of these sessions, or of all abandoned ones. After a restart, only the
-        table of callers knows some, without their ports."""
-        here = {row["session"] for row in connected}
-        gone = None if sessions is None else set(sessions) - here
-        if gone is not None and not gone:
-            return []
-        parts = self.frontends.ask_all(Departed(None if gone is None else list(gone)))
-        known = self._callers.last_clients() | {
-            row["session"]: row for row in sorted(chain(*parts), key=itemgetter("left_ms"))
-        }
-        return [known[session] for session in (gone or known.keys() - here) if session in known]
+        return {"rows": rows, "departed": list(chain(*left))}
 
     def caller_table(self, _: Mapping[str, Any]) -> Json:
         """This member's table of callers. Without one front-end's callers it would mislead."""
@@ -175,8 +161,8 @@ class OwnViews:
         lists = top_lists([metrics], asked["limit"])
         sessions = [wrap_long(int(name, 16)) for name in lists.session_names()]
         try:
-            clients = list(self.frontends.sessions(sessions).values())
-            clients += self._departed(sessions, clients)
+            left = chain(*self.frontends.ask_all(Departed(sessions)))
+            clients = [*left, *self.frontends.sessions(sessions).values()]
         except ApiError:
             clients = []
         events, slow = latest_events(self._config.data_dir) if asked["events"] else ([], [])

@@ -217,7 +217,7 @@ class Admin:
             elif isinstance(message, messages.CallersMessage):
                 self.recorder.callers.add(message.launch, map(Caller._make, message.callers))
             elif isinstance(message, messages.SightingsMessage):
-                self._callers.take(message, self.child.launches.values())
+                self._callers.take(message)
             elif isinstance(message, messages.TracesMessage):
                 self.traces.take(message.samples)
             elif isinstance(message, messages.ReplyMessage):
@@ -264,9 +264,10 @@ class Admin:
         threads = self.snapshots, self.recorder, self._authors, self.web, self._event_recorder
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (*plugins, *threads, self._callers)
+            for runner in (*plugins, *threads)
             if runner is not None
         ]
+        enders.append(threading.Thread(target=self._callers.write, daemon=True))
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S
         for ender in enders:
             ender.start()

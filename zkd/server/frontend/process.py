@@ -558,7 +558,7 @@ class FrontEndProcess:
         if self.child.progress:
             self.listener.begin(ready=False)
         if self.child.stopping:
-            self.reporters.sightings.report(self.reporters.callers.admin, monotonic(), last=True)
+            self.reporters.sightings.report(last=True)
             self.listener.shut_down()
 
 

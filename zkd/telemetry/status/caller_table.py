@@ -1,8 +1,7 @@
 """The rows of the table of callers, how they are merged, and which a full table keeps. Pure.
 
 Front-ends report rows (zkd/server/frontend/reporting/sightings.py), the admin process keeps them
-(zkd/server/admin/known_callers.py), and zkd/ops/local/callers.py joins the members' tables. The
-callers of the history are another record: they say who wrote which transaction.
+(zkd/server/admin/known_callers.py), and zkd/ops/local/callers.py joins the members' tables.
 """
 
 from __future__ import annotations
@@ -19,8 +18,6 @@ REFRESH_MS: Final = 60_000
 """The interval at which a front-end reports its connected callers again."""
 REGULAR_MS: Final = 7 * 86_400_000
 """A caller that has returned or stayed outranks single visits for a week, as a weekly job needs."""
-UNVERIFIED: Final = "digest"
-"""The scheme in which a client can make up any name."""
 
 
 class CallerRow(NamedTuple):
@@ -113,8 +110,8 @@ def _worth(row: CallerRow) -> int:
 
 
 def _login(row: CallerRow) -> Hashable:
-    """Return what a client cannot make up. All unverified names count as one login."""
-    return (row.scheme, row.issuer) if row.scheme == UNVERIFIED else row[1:5]
+    """Return what a client cannot make up. All digest names count as one login."""
+    return (row.scheme, row.issuer) if row.scheme == "digest" else row[1:5]
 
 
 def _in_turns(rows: list[CallerRow], group_of: Callable[[CallerRow], Hashable]) -> list[CallerRow]:

@@ -28,6 +28,7 @@ UNSUBSCRIBED = {
     "CallerReports": "`Reporters` removes a connection from it",
     "Commits": "it only reads the table of `CallerReports`",
     "Misses": "a connection leaves when its fetches end",
+    "Sightings": "`Reporters` removes a connection from it",
     "Streams": "a connection leaves at the next step of its stream",
     "TenantQueue": "a connection leaves at its next turn",
     "Throttle": "the peer must still get a closed connection's entries, in their order",

@@ -14,8 +14,9 @@ import pytest
 from one_process import InOneProcess, Transport
 
 from tests.harness import wire
-from tests.harness.certificates import Authority
+from tests.harness.certificates import Authority, handshake, root
 from zkd.base.bus.messages import TouchMessage
+from zkd.config.tls import anchors
 from zkd.server.frontend.flow.limits import PLAIN_BYTES, TLS_BYTES
 from zkd.server.frontend.ports.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
 from zkd.server.frontend.ports.tls_queue import STEPS_JUDGED
@@ -272,3 +273,48 @@ def test_a_plain_client_of_a_unified_port_counts_as_one(port: Port) -> None:
     assert room.size == PLAIN_BYTES
     socket.protocol.connection_lost(None)
     assert room.size == 0
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_resumed_session_keeps_its_issuer(port: Port, version: ssl.TLSVersion) -> None:
+    port.context.maximum_version = version
+    expected = anchors.issuer_text(ssl.PEM_cert_to_DER_cert(port.ca.trusted.read_text()))
+    first = Visit(port)
+    assert first.identities()
+    again = Visit(port, first)
+    assert again.identities()
+    assert again.side.session_reused
+    assert again.protocol.connection.client.issuer == expected
+    again.protocol.connection_lost(None)  # without a session, as after a four-letter word
+    sightings = port.front.frontend.reporters.sightings
+    assert [key[4] for key in sightings._rows] == [expected]
+
+
+def test_forgetting_the_issuers_voids_the_tickets(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(anchors, "PEERS_MAX", 1)
+    first = Visit(port)
+    assert first.identities()
+    assert Visit(port).identities()
+    again = Visit(port, first)
+    assert again.identities()
+    assert not again.side.session_reused
+
+
+def test_the_issuer_is_the_trusted_ca_and_differs_between_namesakes(tmp_path: Path) -> None:
+    issuers = set()
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+        ca = root(tmp_path / name)
+        own = ca.below("Issuing").issue("peer")
+        server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.trusted)
+        client = ssl.create_default_context(cafile=ca.trusted)
+        for context in (server, client):
+            context.load_cert_chain(own)
+            context.verify_flags, context.verify_mode = ssl.VERIFY_DEFAULT, ssl.CERT_REQUIRED
+        issuer = anchors.Anchors(lambda: None).issuer_of(handshake(server, client))
+        assert issuer == anchors.issuer_text(ssl.PEM_cert_to_DER_cert(ca.trusted.read_text()))
+        assert issuer.startswith("CN=Root (key ")
+        issuers.add(issuer)
+    assert len(issuers) == 2

@@ -53,6 +53,7 @@ def top(call: Call) -> Json:
         if long_at(node.stat, CZXID) == sizes[path][0]
     ]
     subtrees.sort(key=itemgetter("znodes", "bytes", "path"), reverse=True)
+    hidden = (row.per_second for row in lists.costly_paths if row.name not in visible)
 
     def paths(rows: Iterable[TopRow]) -> list[Json]:
         shown = (row for row in rows if row.name in visible)
@@ -72,7 +73,9 @@ def top(call: Call) -> Json:
         ],
         "subtrees": subtrees[:ROWS_MAX],
         "clients": [client(row.name) | _counted(row) for row in lists.sessions],
+        "users": [{"user": row.name, **_counted(row)} for row in lists.users],
         "costly_paths": paths(lists.costly_paths),
+        "hidden_paths_per_s": sum(hidden),
         "costly_clients": [
             {
                 **client(row.name),

@@ -12,6 +12,7 @@ from zkd.base.units import hexadecimal
 from zkd.ops.local import views
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call, all_members, member_fields, this_member
+from zkd.server.admin.console.session_routes import last_client
 from zkd.server.admin.console.values import Json
 from zkd.storage.treefile.named import node_at
 from zkd.storage.treefile.reader import TreeReader
@@ -62,7 +63,7 @@ def locks(call: Call) -> Json:
     clients = _clients(call, sessions if sessions and call.caller.sees_clients() else set())
     return {
         "truncated": finder.is_cut,
-        "locks": [_lock(lock, clients.by_session, readable) for lock in all_locks],
+        "locks": [_lock(lock, clients, readable) for lock in all_locks],
         **member_fields(call, clients.replies),
     }
 
@@ -72,17 +73,17 @@ def _clients(call: Call, sessions: set[int]) -> views.Connections:
     own = views.connections(this_member(call), sessions, CLIENT_FIELDS)
     if not (missing := sessions - own.by_session.keys()):
         return own
-    others = views.connections(all_members(call), missing, CLIENT_FIELDS)
-    return views.Connections(own.by_session | others.by_session, others.replies)
+    others = views.connections(all_members(call), missing, CLIENT_FIELDS, departed=True)
+    return views.Connections(own.by_session | others.by_session, others.replies, others.departed)
 
 
-def _lock(lock: Lock, clients: Mapping[int, Json], readable: Mapping[str, bytes | None]) -> Json:
+def _lock(lock: Lock, clients: views.Connections, readable: Mapping[str, bytes | None]) -> Json:
     """The fields of a lock. `readable` has the data of the contenders that the caller may read. Of
     the other contenders, only the name is known."""
 
     def described(contender: Contender) -> Json:
         session = contender.session if contender.path in readable else 0
-        client = clients.get(session, {})
+        client = clients.by_session.get(session, {})
         return {
             "name": contender.path.rpartition("/")[2],
             "kind": contender.mode,
@@ -90,6 +91,7 @@ def _lock(lock: Lock, clients: Mapping[int, Json], readable: Mapping[str, bytes 
             "identity": identity_in(readable.get(contender.path)),
             "session": hexadecimal(session) if session else None,
             **{name: client.get(name) for name in (*CLIENT_FIELDS, "server")},
+            "last_client": last_client(clients, session),
             "since_ms": contender.since_ms if contender.path in readable else None,
         }
 

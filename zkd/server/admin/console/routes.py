@@ -127,6 +127,8 @@ ROUTES: Final = (
              threads="members"),
     ApiRoute("DELETE", "/sessions/{id}", "close_session", session_routes.close, Need.CLOSE,
              threads="write"),
+    ApiRoute("GET", "/callers", "callers", session_routes.callers, Need.CLIENTS, "q limit members",
+             threads="members"),
     ApiRoute("GET", "/locks", "locks", lock_routes.locks, Need.ACLS, "path", threads="long"),
     ApiRoute("GET", "/top", "top", load_routes.top, Need.CLIENTS, "members", threads="members"),
     ApiRoute("GET", "/slow", "slow", load_routes.slow, Need.CLIENTS, "members", threads="members"),

@@ -16,6 +16,7 @@ from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.ops.local import views
+from zkd.ops.local.callers import caller_json, callers_by
 from zkd.ops.local.trusted import SessionRefused, TrustedSession
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.call import Call, all_members, chosen_members, member_fields
@@ -23,6 +24,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.write_routes import refusal
 from zkd.storage.files import KEY_NAME
+from zkd.telemetry.status.caller_table import CallerRow
 from zkd.telemetry.status.connections import ORDERS, Connection, Paging
 from zkd.zab.sessions.tracker import is_keyed, password_of
 
@@ -84,7 +86,7 @@ def session(call: Call) -> Json:
     """One session with the paths of its ephemeral znodes and watches, and its recent requests."""
     wanted = call.hexadecimal("id")
     connections = views.connections(
-        chosen_members(call), [wanted], watch_paths=PATHS_MAX, requests=True
+        chosen_members(call), [wanted], watch_paths=PATHS_MAX, requests=True, departed=True
     )
     row = connections.by_session.get(wanted, {})
     count, owned = call.console.frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
@@ -94,12 +96,34 @@ def session(call: Call) -> Json:
     watched = row.get("watch_paths", [])
     readable, visible = call.visible(owned, readable=True), call.visible(watched)
     return described | {
+        "last_client": last_client(connections, wanted),
         "ephemerals": count,
         "ephemeral_paths": [path for path in owned if path in readable],
         "watch_paths": [path for path in watched if path in visible],
         "requests": _shown_requests(call, row["requests"]) if row else None,
         **member_fields(call, connections.replies),
     }
+
+
+def last_client(connections: views.Connections, session: int) -> Json | None:
+    """The client that a session without a connection had last, if a member remembers it."""
+    row = connections.departed.get(session)
+    return row and {name: row[name] for name in ("address", "user", "server", "left_ms")}
+
+
+def callers(call: Call) -> Json:
+    """The most recent callers that contain the text `q`. A refusal has only a visible path."""
+    known, wanted = callers_by(chosen_members(call)), call.text("q").strip().casefold()
+    matching = [row for row in known.rows if wanted in ":".join(row[:5]).casefold()]
+    rows = matching[: call.number("limit", 100, 1, PAGE_MAX)]
+    visible = call.visible(row.refusal.partition(" ")[2] for row in rows)
+
+    def shown(row: CallerRow) -> Json:
+        operation, _, path = row.refusal.partition(" ")
+        return caller_json(row if path in visible else row._replace(refusal=operation))
+
+    fields = known.completeness_json() | member_fields(call, known.replies)
+    return {"matching": len(matching), "callers": list(map(shown, rows)), **fields}
 
 
 def _shown_requests(call: Call, requests: list[Json]) -> list[Json]:

@@ -137,7 +137,7 @@ class TlsPort:
         self.settings = config.client_tls
         self.stores = Stores(config.client_tls, "ssl.", log, tickets=True)
         self.stores.accepting()
-        self.anchors = Anchors()
+        self.anchors = Anchors(self.stores.forget_sessions)
         require_provider(config, auth)
         self._tasks = tasks
         self._grant = grant
@@ -423,8 +423,6 @@ class TlsTransport(asyncio.Protocol):
                 self._port.stores.forget_sessions()  # or it could never show a renewed certificate
             self._fail("certificate has expired")
             return
-        if self._port.anchors.forget_if_full():
-            self._port.stores.forget_sessions()
         self._issuer = self._port.anchors.issuer_of(self._tls)
         settings = self._port.settings
         named = settings.hostname_verification and settings.client_hostname_verification

@@ -66,7 +66,7 @@ class ConsoleQueries:
             queries.RecentRequests: self._recent_requests,
             queries.Ephemerals: self._ephemerals,
             queries.SlowRequests: lambda: list(reporters.slow_requests.last),
-            queries.ConnectedCallers: reporters.connected_callers,
+            queries.ConnectedCallers: reporters.sightings.connected,
             queries.Departed: reporters.sightings.departed,
             queries.CloseSession: self._close_session,
         }

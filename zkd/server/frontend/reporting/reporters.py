@@ -7,8 +7,6 @@ and from `Counters`, which are read four times a second.
 from __future__ import annotations
 
 import asyncio
-from time import monotonic
-from typing import Any
 
 from zkd.base.bus.messages import Txn
 from zkd.plugins.auth import AuthRegistry
@@ -54,7 +52,7 @@ class Reporters:
         self.commit_metrics = CommitMetrics(registry, sampling=config.metrics_sampling)
         self.audit: Audit | None = open_audit(child, log, registry, auth, plugins)
         self.callers = callers = CallerReports(config, child.launch, loop, auth)
-        self.sightings = Sightings(child.launch, auth, clients)
+        self.sightings = Sightings(child.launch, auth, clients, callers)
         self.request_metrics = RequestMetrics(
             config, log, registry, counters, auth, clients, replica
         )
@@ -81,11 +79,6 @@ class Reporters:
             self.callers.disconnected(client, self._replica.applied)
         self.sightings.disconnected(client)
 
-    def connected_callers(self) -> list[Any]:
-        """Bring the admin process's table up to date, and return the rows of connected callers."""
-        self.sightings.report(self.callers.admin, monotonic())
-        return self.sightings.connected()
-
     def applied_after_close(self, txn: Txn) -> None:
         """Report to audit and history a write that was applied after its client disconnected."""
         self.metrics.stale_replies.value += 1
@@ -99,6 +92,6 @@ class Reporters:
         self.request_metrics.tick(late_s)
         self.costs.tick(now)
         self.traces.tick(now)
-        self.sightings.report(self.callers.admin, now)
+        self.sightings.report()
         self.metrics.tick(late_s, lag)
         self.commit_metrics.tick(self._to_peer.in_flight, self._clients.queue_lengths())

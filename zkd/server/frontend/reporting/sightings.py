@@ -8,18 +8,18 @@ The rows of connected callers stay here, so no flood can remove them from the ta
 from __future__ import annotations
 
 import time
-from collections import OrderedDict
+from collections import ChainMap, OrderedDict
 from typing import Any, Final
 
 from zkd.base import budget
 from zkd.base.bus.messages import SightingsMessage
-from zkd.base.bus.sockets import Outbox
 from zkd.base.jute.protocol import Op
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.logins import SASL
 from zkd.server.frontend.connections.client import ClientConnection, Clients, format_address
 from zkd.server.frontend.connections.states import HELD
-from zkd.telemetry.status.caller_table import REFRESH_MS, UNVERIFIED
+from zkd.server.frontend.reporting.callers import CallerReports
+from zkd.telemetry.status.caller_table import REFRESH_MS
 from zkd.telemetry.status.connections import NO_LOGINS
 
 TEXT_CHARS: Final = 256
@@ -40,10 +40,8 @@ class Sighting:
         self.since_ms = since_ms
         self.unreported = 0
         """The number of connections since the last report."""
-        self.connected = 0
-        self.session = 0
+        self.connected = self.session = self.refused_ms = 0
         self.refusal = ""
-        self.refused_ms = 0
 
     def fields(self, now_ms: int, connections: int, connected: int) -> Any:
         """Return the fields of a `CallerRow`."""
@@ -55,15 +53,17 @@ class Sighting:
 class Sightings:
     """The callers of one front-end. Call `report` periodically."""
 
-    def __init__(self, launch: int, auth: AuthRegistry, clients: Clients) -> None:
+    def __init__(
+        self, launch: int, auth: AuthRegistry, clients: Clients, link: CallerReports
+    ) -> None:
         self._launch = launch
+        self._link = link
         self._auth = auth
         self._clients = clients
         self._rows: dict[Any, Sighting] = {}
         self._rows_of: dict[ClientConnection, list[Sighting]] = {}
         self._changed: set[Sighting] = set()
-        self._serial = 0
-        self._forgotten_ms = 0
+        self._serial = self._forgotten_ms = 0
         self._refresh_at = 0.0
         self._closed: OrderedDict[int, Any] = OrderedDict()
         """By session: the last client's address and users, and the time at which it left."""
@@ -90,16 +90,15 @@ class Sightings:
         """Count the end of a connection. A certificate makes a caller even without a session."""
         if client in self._clients.identified or (client.issuer and not client.session):
             self._count(client)
-        users: list[str] = []
-        for row in self._rows_of.pop(client, []):
+        rows = self._rows_of.pop(client, [])
+        for row in rows:
             row.connected -= 1
-            row.session = client.session or row.session
             self._changed.add(row)
-            users.append(row.key[2])
         if client.session:
             self._abandoned.pop(client.session, None)
             left = self._closed if client.last_op == Op.CLOSE_SESSION else self._abandoned
-            left[client.session] = (client.address, ",".join(users)[:TEXT_CHARS], time.time())
+            users = ",".join([row.key[2] for row in rows])[:TEXT_CHARS]
+            left[client.session] = (client.address, users, int(time.time() * 1000))
             if len(left) > LEFT_MAX:
                 left.popitem(last=False)
 
@@ -109,54 +108,38 @@ class Sightings:
         if client.trusted:
             return
         before = self._rows_of.get(client, [])
+        for row in before:
+            row.connected -= 1
         rows: list[Sighting] = []
         for key in self._keys(client):
-            row = self._rows.get(key)
-            if row is None:
-                row = self._rows[key] = Sighting(key, int(client.established * 1000))
-            rows.append(row)
-            if row not in before:
-                row.unreported += 1
-                row.connected += 1
-                row.session = client.session or row.session
-                self._changed.add(row)
-        for row in before:
-            if row not in rows:
-                row.connected -= 1
-                self._changed.add(row)
+            if key not in self._rows:
+                self._rows[key] = Sighting(key, int(client.established * 1000))
+            rows.append(row := self._rows[key])
+            row.connected += 1
+            row.unreported += row not in before
+            row.session = client.session or row.session
         self._rows_of[client] = rows
+        self._changed.update(before + rows)
 
     def _keys(self, client: ClientConnection) -> list[Any]:
         """Return the distinct keys of a connection's rows, which have no secrets."""
-        auth, address = self._auth, client.address[0]
+        auth, address, issuer = self._auth, client.address[0], client.issuer
         logins = [identity for identity in client.identities if identity[0] not in NO_LOGINS]
-        keys: list[Any] = []
-        if len(logins) > LOGINS_MAX:
-            logins.sort(key=_is_unverified)
-        for scheme, id_ in auth.without_groups(logins) if logins else logins:
+        keys: dict[Any, None] = {}
+        for scheme, id_ in auth.without_groups(logins):
             user = (auth.user_name(scheme, id_) or auth.redact(scheme, id_))[:TEXT_CHARS]
-            key = (
-                address,
-                scheme,
-                user,
-                client.credential if scheme == SASL else "",
-                client.issuer,
-            )
-            if key in keys:
-                continue
-            if len(keys) == LOGINS_MAX:
-                self._serial += 1  # the admin process takes the gap for a loss
-                break
-            keys.append(key)
-        return keys or [(address, "", "", "", client.issuer)]
+            keys[address, scheme, user, client.credential if scheme == SASL else "", issuer] = None
+        if len(keys) > LOGINS_MAX:
+            self._serial += 1  # the admin process takes the gap for a loss
+        return list(keys)[:LOGINS_MAX] or [(address, "", "", "", issuer)]
 
-    def report(self, admin: Outbox | None, now: float, *, last: bool = False) -> None:
+    def report(self, *, last: bool = False) -> None:
         """Send the changed rows to the admin process; with `last`, all rows."""
         for client in list(self._clients.identified):
             if last or _has_logged_in_or_declined(client):
                 self._count(client)
-        if last or now >= self._refresh_at:
-            self._refresh_at = now + REFRESH_MS / 1000
+        if last or time.monotonic() >= self._refresh_at:
+            self._refresh_at = time.monotonic() + REFRESH_MS / 1000
             self._changed.update(self._rows.values())
         if not self._changed and not self._forgotten_ms:
             return
@@ -167,38 +150,31 @@ class Sightings:
             if not row.connected:
                 del self._rows[row.key]
         self._serial += 1
-        if admin is not None:
+        if (admin := self._link.admin) is not None:
             admin.send(SightingsMessage(self._launch, self._serial, self._forgotten_ms, rows))
         self._changed.clear()
         self._forgotten_ms = 0
 
     def connected(self) -> list[Any]:
-        """Return the rows of the connected callers, without the connections that they add up."""
+        """Return the rows of the connected callers, after a report of all changes."""
+        self.report()
         now_ms = int(time.time() * 1000)
         return [row.fields(now_ms, 0, row.connected) for row in self._rows.values()]
 
     def addresses(self, sessions: list[int]) -> dict[int, Any]:
         """Return the client address of each of `sessions` that is or was connected here."""
-        connected = self._clients.sessions
+        connected, left = self._clients.sessions, ChainMap(self._closed, self._abandoned)
         here = {session: connected[session].address for session in sessions if session in connected}
-        return {session: left[0] for session, left in self._left(sessions).items()} | here
+        return {session: left[session][0] for session in sessions if session in left} | here
 
     def departed(self, sessions: list[int] | None) -> list[dict[str, Any]]:
         """Return the last clients of these sessions, or else of all abandoned sessions."""
-        chosen = self._abandoned if sessions is None else self._left(sessions)
+        left = ChainMap(self._closed, self._abandoned)
+        known = self._abandoned if sessions is None else {s: left[s] for s in sessions if s in left}
         return [
-            {"session": session, "address": format_address(address), "user": user or None}
-            | {"left_ms": int(at * 1000)}
-            for session, (address, user, at) in chosen.items()
+            {"session": session, "address": format_address(at), "user": user or None, "left_ms": ms}
+            for session, (at, user, ms) in known.items()
         ]
-
-    def _left(self, sessions: list[int]) -> dict[int, Any]:
-        both = (self._abandoned, self._closed)
-        return {session: left[session] for left in both for session in sessions if session in left}
-
-
-def _is_unverified(identity: Any) -> bool:
-    return bool(identity[0] == UNVERIFIED)
 
 
 def _has_logged_in_or_declined(client: ClientConnection) -> bool:

@@ -39,7 +39,10 @@ const CLIENT = [
   {
     title: "Client",
     kind: "double free",
-    cell: (row) => (row.address ? html`<${Client} ...${row} />` : row.name && html`<span class="muted">unknown</span>`),
+    cell(row) {
+      if (row.last_client) return html`<${Client} ...${row.last_client} /> <${Badge} tone="warning">Disconnected<//>`;
+      return row.address ? html`<${Client} ...${row} />` : row.name && html`<span class="muted">unknown</span>`;
+    },
   },
 ];
 // Recipes write their host into the znode. Without such a text, the znode is shown by its name.

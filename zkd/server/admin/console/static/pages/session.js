@@ -56,6 +56,7 @@ function Details({ session }) {
     scheme === "super"
       ? html`<div>superuser</div>`
       : html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
+  const last = session.last_client;
   const facts = [
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", over TLS"}`],
     !session.standalone && ["Server", session.server],
@@ -79,6 +80,7 @@ function Details({ session }) {
                 ? "No server that has answered has this client"
                 : "The client is not connected"
             }>
+            ${last && html`<div>Its last client was <${Client} ...${last} />, until ${moment(last.left_ms)}.</div>`}
             The session expires unless its client is heard from within ${milliseconds(session.timeout_ms)}.
           <//>
         `

@@ -3,11 +3,13 @@
 import { bytes, count, rate } from "../lib/format.js";
 import { html, useState } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
+import { link } from "../lib/router.js";
 import { Bar, Card, Page } from "../parts/layout.js";
 import { Client, PathLink, SessionLink } from "../parts/links.js";
 import { Scope, scopeOf } from "../parts/scope.js";
 import { Silent } from "../parts/silent.js";
 import { Loaded } from "../parts/states.js";
+import { Text } from "../parts/text.js";
 
 const FEW = 5;
 const BELOW = "Includes paths below this one that are sequential, deeper than pathStats.maxDepth, or rarely sampled.";
@@ -37,8 +39,16 @@ const LISTS = [
     none: "No recent requests.",
   },
   {
+    field: "users",
+    title: "Users and addresses",
+    about: "requests per second, of all their sessions",
+    name: ({ user }) => html`<a href=${link("sessions", { view: "callers", q: user })}><${Text} value=${user} /></a>`,
+    none: "No recent requests.",
+  },
+  {
     field: "costly_paths",
     title: "Paths by cost",
+    name: (entry) => (entry.path ? path(entry) : html`<span class="muted">Missing or hidden znodes</span>`),
     none: "No recent load on paths that you may see.",
   },
   {
@@ -70,13 +80,17 @@ const LISTS = [
 ].map((list) => ({ ...DEFAULTS, ...list }));
 
 /** The entries of a list, without those that would read 0. */
-const ranked = ({ field, by }, data) => (data[field] ?? []).filter((entry) => rate(entry[by]) !== "0");
+function ranked({ field, by }, data) {
+  const entries = [...(data[field] ?? [])];
+  if (field === "costly_paths") entries.push({ path: "", per_s: data.hidden_paths_per_s ?? 0 });
+  return entries.filter((entry) => rate(entry[by]) !== "0").sort((one, other) => other[by] - one[by]);
+}
 
 function Ranking({ list: { field, title, about, name, note, value, by, none }, entries, standalone }) {
   const [all, setAll] = useState(false);
   const most = Math.max(...entries.map((entry) => entry[by]));
   const line = (entry) => html`
-    <li key=${entry.path ?? entry.session}>
+    <li key=${entry.path ?? entry.session ?? entry.user}>
       <span>
         ${name(entry)}${!standalone && servers(entry.servers)}${note && html`<div class="note">${note(entry)}</div>`}
       </span>
