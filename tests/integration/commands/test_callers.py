@@ -114,7 +114,6 @@ def test_an_ensemble_names_a_crashed_lock_holder_and_a_silent_member(
 
 
 @pytest.mark.suite("scale")
-@pytest.mark.timeout(900)
 def test_a_million_callers_stay_within_the_bound(capsys: pytest.CaptureFixture[str]) -> None:
     def flood(numbers: range) -> int:
         """Connect with made-up names from many addresses; the admin process's memory afterward."""

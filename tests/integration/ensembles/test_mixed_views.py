@@ -40,6 +40,7 @@ def check_commands(members: AsyncEnsemble) -> None:
 
     addresses = "127.0.1.1:", "127.0.1.2:"
     shows(1, ["sessions"], *addresses, *NAMED)
+    shows(1, ["sessions", "--callers"], "127.0.1.1 ", "127.0.1.2 ", *NAMED)
     shows(1, ["locks", "/lock"], *addresses, *NAMED)
     shows(1, ["top", "--once", "-i", "200ms"], "Server 3 is not", "Server 4 is not")
     shows(1, ["timeline"], "server 1", "server 2", *NAMED)
@@ -62,7 +63,14 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
         until(lambda: reasons() == SILENT, why=lambda: (route, reasons()))
 
     sessions = {sid: hex(one.session.session) for sid, one in clients.items()}
-    for route in ("/sessions", f"/sessions/{sessions[4]}", "/top", "/slow", "/timeline"):
+    for route in (
+        "/sessions",
+        f"/sessions/{sessions[4]}",
+        "/callers",
+        "/top",
+        "/slow",
+        "/timeline",
+    ):
         names_both(route, members="all")
     for route in ("/overview", "/locks", "/tenants", "/backups"):
         names_both(route)

@@ -39,6 +39,7 @@ def operate(data, address):
             session in one["clients"] and session in one["owners"] for one in replies.values()
         )
         assert f"{session:x}" in zkd("sessions", "--data", data)
+        assert not json.loads(zkd("sessions", "--callers", "--data", data))["complete"]
         assert "/a" in zkd("history", "/a", data)
         assert json.loads(zkd("shed", "--percent", "100", "--data", data))["closed"] == 1
     assert json.loads(zkd("leader", "move", "1", data.parent / "zoo.cfg"))["leader"] == 1

@@ -35,6 +35,8 @@ RELEASED = [
     (q.ListSessions(1, 9), {"console": ("session_page", (1, 9))}),
     (q.SessionConnections([7]), {"console": ("sessions", ([7],))}),
     (q.SessionCount(), {"console": ("session_count", ())}),
+    (q.ConnectedCallers(), {"console": ("connected_callers", ())}),
+    (q.Departed([7]), {"console": ("departed", ([7],))}),
     (q.RecentRequests(7), {"console": ("recent_requests", (7,))}),
     (q.WatchPaths(7, 9), {"console": ("watch_paths", (7, 9))}),
     (q.Ephemerals(7, 9), {"console": ("ephemerals", (7, 9))}),
