@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
 from zkd import config as configuration
 from zkd.base.escape import printable
-from zkd.cli import options
+from zkd.cli import options, withdrawal
 from zkd.cli.terminal import code_line
 from zkd.config.loader import read_members
 from zkd.config.tls import ca_directory
@@ -19,6 +21,7 @@ from zkd.config.tls.examine import TlsFinding
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.secured.directory import certificates_in
 from zkd.ops.local.service_files import store_findings
+from zkd.ops.local.withdrawal import of_cas
 
 _DAY_S = 86400
 _DIRECTORY = click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
@@ -99,6 +102,28 @@ def renew(directory: Path, within: float, days: int, as_json: bool) -> None:
             click.echo(f"{path} is {text}")
     if as_json:
         options.print_json({"certificates": certificates})
+
+
+@tls.command()
+@click.argument("trust_store", type=options.FILE)
+@click.argument("ca_file", type=options.FILE)
+@withdrawal.check_options
+@options.as_json()
+def withdraw(trust_store: Path, ca_file: Path, as_json: bool, **check: Any) -> None:
+    """Remove the CA in CA_FILE from TRUST_STORE. Both are PEM files.
+
+    The command first asks the server on this host who still uses a certificate from that CA. If a
+    caller or a member does, or if a member does not answer, the command needs a confirmation.
+    --plan also works with a TRUST_STORE of another format.
+    """
+    cas = ca_directory.cas_in(ca_file)
+    if not check["plan"] and ca_directory.without(trust_store, cas) is None:
+        text = printable(f"{trust_store} does not contain the CA of {ca_file}")
+        options.print_result(as_json, {"file": str(trust_store)}, text)
+        return
+    find, remove = partial(of_cas, cas), partial(ca_directory.withdraw, trust_store, cas)
+    what = f"the CA of {ca_file} from {trust_store}"
+    withdrawal.withdraw(what, find, remove, as_json=as_json, **check)
 
 
 @tls.command()

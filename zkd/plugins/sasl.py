@@ -14,7 +14,7 @@ from typing import Final
 from zkd.base.blocking import about_to_block
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import gss, principals
-from zkd.base.sasl.digest import CLIENTS, DigestServer, Keys, keys
+from zkd.base.sasl.digest import CLIENTS, DigestServer, Keys, fingerprint, keys
 from zkd.base.sasl.logins import KnownLogins, SaslLogins
 from zkd.base.sasl.mechanism import SaslFailed, ServerSide
 from zkd.plugins.api import AuthExchange, AuthFailed, Config, Identity, flag
@@ -88,6 +88,8 @@ class _Exchange(AuthExchange):
         self._mechanism_for = mechanism_for
         self._identities_of = identities_of
         self._mechanism: ServerSide | None = None
+        self.zkd_credential = ""
+        """For `ClientConnection.credential`. The exchanges of other plugins lack it."""
 
     def step(self, token: bytes) -> bytes | None:
         try:
@@ -96,6 +98,8 @@ class _Exchange(AuthExchange):
             answer = self._mechanism.step(token)
             if self._mechanism.done:
                 self.identities = self._identities_of(self._mechanism.who)
+                if isinstance(self._mechanism, DigestServer):
+                    self.zkd_credential = fingerprint(self._mechanism.key)
         except (SaslFailed, ValueError) as error:
             raise AuthFailed(str(error)) from None
         return answer

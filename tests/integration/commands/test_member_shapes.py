@@ -124,6 +124,9 @@ READERS: dict[str, Callable[[views.Ask, int, int], object]] = {
     "session_page": read_page,
     "series": read_series,
     "events": read_events,
+    "credentials": lambda asker, *_: [
+        ", ".join(one["stores"]) for one in asker("credentials", {"cas": ""}).answers.values()
+    ],
     "id": lambda asker, *_: asker("id", {}),
     "tenants": lambda asker, *_: ensemble_routes.joined_tenants(asker("tenants", {}).answers),
     "connections": lambda asker, _, session: views.connections(

@@ -44,13 +44,13 @@ WITHOUT_A_SERVER = {
     "config keys", "config sample", "container health", "container prepare", "container run",
     "ensemble create", "ensemble install", "help", "init", "install-plugins", "install-service",
     "reload", "serve", "snapshot compare", "tls init", "tls renew", "users add", "users list",
-    "users remove", "plugins new", "version",
+    "plugins new", "version",
 }  # fmt: skip
 """They work only on the files or variables that they are given."""
 WITH_A_SERVER = sorted(COMMANDS.keys() - WITHOUT_A_SERVER)
 ONLY_BY_OPTION = {
     "shell", "import", "export", "ensemble add", "ensemble demote", "ensemble promote",
-    "ensemble remove", "ensemble replace", "migrate",
+    "ensemble remove", "ensemble replace", "migrate", "tls withdraw", "users remove",
 }  # fmt: skip
 """Their own arguments leave no place for SERVER."""
 STATUS_1_WITHOUT_A_SERVER = {"status", "top", "shell", "ensemble status", "doctor all"}
@@ -67,6 +67,7 @@ ARGUMENTS = {
     "ensemble remove": "3", "ensemble promote": "3", "ensemble demote": "3",
     "ensemble upgrade": "--install true --run true", "ensemble restart": "--run true",
     "shed": "--percent 1", "migrate": "apache --output zoo.cfg", "apply": "znodes.yaml",
+    "tls withdraw": "lines lines", "users remove": "lines ann --old",
 }  # fmt: skip
 """What a command needs in front of SERVER."""
 

@@ -7,6 +7,10 @@
 What is kept of a password is `Keys`, md5(user:realm:password): enough to log in and to check a
 login, useless for another realm. Only the quality of protection `auth` is offered: what follows the
 login is not protected by it, so use TLS where others can write to the network.
+
+A member with two passwords cannot know which of them the other member has. It sends `response` for
+the old one, and adds `zkd-response` for the new one. Other implementations ignore that directive.
+
 Sources: RFC 2831 section 2.1; for names and realms util/SecurityUtils.java of Apache ZooKeeper.
 """
 
@@ -25,9 +29,13 @@ from zkd.base.sasl.mechanism import SaslFailed
 TOKEN_MAX: Final = 4096
 """RFC 2831: a response has to be shorter; the challenge is half as long at most."""
 
-Keys = tuple[bytes, bytes]
+Keys = tuple[bytes, ...]
 """Two hashes md5(user:realm:password) of 16 bytes: of the text in ISO 8859-1, and in UTF-8. Java
-uses ISO 8859-1 if it can, and other clients always use UTF-8. For ASCII the hashes are equal."""
+uses ISO 8859-1 if it can, and other clients always use UTF-8. For ASCII the hashes are equal.
+During a rotation, the two hashes of the old password follow."""
+CURRENT: Final = slice(0, 2)
+OLD: Final = slice(2, 4)
+_SECOND_RESPONSE: Final = "zkd-response"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +67,12 @@ def keys(user: str, realm: str, password: str) -> Keys:
     """Return the hashes that are stored in place of a password."""
     texts = (user, realm, password)
     return _md5(b":".join(map(_as_java, texts))), _md5(b":".join(map(str.encode, texts)))
+
+
+def fingerprint(key: bytes) -> str:
+    """Return a name for one of the `Keys`. It does not suffice for a login, but it confirms a
+    guessed password, so it must not leave the server."""
+    return hashlib.sha256(key).hexdigest()[:16]
 
 
 def _as_java(text: str) -> bytes:
@@ -114,6 +128,8 @@ class DigestServer:
     def __init__(self, service: DigestService, keys_of: Callable[[str], Keys | None]) -> None:
         self.done = False
         self.who = self.wanted = ""
+        self.key = b""
+        """The hash of the password that the client has used, once the login is `done`."""
         self._service = service
         self._keys_of = keys_of
         self._nonce = b""
@@ -142,18 +158,25 @@ class DigestServer:
             if name not in said:
                 raise SaslFailed(f"{name} is missing")
         user = said["username"].decode("utf-8", "replace")
-        known = self._keys_of(user)
-        candidates = known or (secrets.token_bytes(16), secrets.token_bytes(16))
-        right = [
-            hmac.compare_digest(_proof(key, said, b"AUTHENTICATE"), said["response"])
-            for key in candidates
-        ]
-        if known is None or not any(right):
+        self.key = self._proven(self._keys_of(user) or (), said)
+        if not self.key:
             raise SaslFailed(f"unknown user or wrong password: {user!r}")
         self.who = user
         self.wanted = said["authzid"].decode("utf-8", "replace") if "authzid" in said else user
         self.done = True
-        return b"rspauth=" + _proof(candidates[right.index(True)], said, b"")
+        return b"rspauth=" + _proof(self.key, said, b"")
+
+    def _proven(self, known: Keys, said: dict[str, bytes]) -> bytes:
+        """Return the first hash for which the client has sent a proof, or nothing. A failure takes
+        the same time for every number of hashes."""
+        responses = [said["response"]]
+        if _SECOND_RESPONSE in said and self._service is SERVERS:
+            responses.append(said[_SECOND_RESPONSE])
+        for key in (*known, b"", b"", b"", b"")[: OLD.stop]:
+            expected = _proof(key, said, b"AUTHENTICATE")
+            if any(hmac.compare_digest(expected, response) for response in responses):
+                return key
+        return b""
 
 
 class DigestClient:
@@ -163,14 +186,14 @@ class DigestClient:
         self.done = False
         self._service = service
         self._user = user.encode()
-        self._key = user_keys[0]
+        self._keys = [*user_keys[OLD][:1], user_keys[0]]
         self._said: dict[str, bytes] = {}
 
     def step(self, token: bytes) -> bytes | None:
         if not self._said:
             return self._respond(parse(token)) if token else b""
         proof = parse(token).get("rspauth", b"")
-        if not hmac.compare_digest(proof, _proof(self._key, self._said, b"")):
+        if not any(hmac.compare_digest(proof, _proof(key, self._said, b"")) for key in self._keys):
             raise SaslFailed("the other server does not know the password")
         self.done = True
         return None
@@ -191,8 +214,9 @@ class DigestClient:
             "digest-uri": self._service.uri.encode(),
             "authzid": self._user,
         }
-        proof = _proof(self._key, said, b"AUTHENTICATE")
-        bare = (b"charset=utf-8", b"qop=auth", b"maxbuf=65536", b"response=" + proof)
+        bare = [b"charset=utf-8", b"qop=auth", b"maxbuf=65536"]
+        for directive, key in zip(("response", _SECOND_RESPONSE), self._keys, strict=False):
+            bare.append(directive.encode() + b"=" + _proof(key, said, b"AUTHENTICATE"))
         named = (
             name.encode() + b"=" + (value if name == "nc" else _quoted(value))
             for name, value in said.items()

@@ -3,6 +3,7 @@
     clients:                     # who may log in at the client port
       alice: {ha1: 4a54...}      # md5(alice:zk-sasl-md5:password), as `zkd users add` writes it
       bob: {password: "..."}
+      eve: {ha1: 77c1..., old_ha1: 0b3e...}      # during a rotation; or old_password
     servers:                     # who may log in as a member of the ensemble
       member: {ha1: 90bf...}     # md5(member:zk-quorum-sasl-md5:password)
     login: member                # as whom this server logs in; needed if there are several
@@ -30,6 +31,8 @@ from zkd.base.system.files import replacing
 GROUPS: Final = {"clients": digest.CLIENTS, "servers": digest.SERVERS}
 """The groups of a users file, each with the service for which its passwords are hashed."""
 _KEY_BYTES: Final = 16
+_OLD: Final = "old_"
+"""The prefix of the field with a user's old password."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,42 +89,98 @@ def _group(found: Any, group: str, path: Path) -> dict[str, Keys]:
 
 
 def _keys(user: str, said: Any, group: str, path: Path) -> Keys:
-    if isinstance(said, dict) and said.keys() == {"password"} and isinstance(said["password"], str):
+    current, old = _split(said)
+    keys = _keys_of_one(user, current, group)
+    # A template may leave an empty text after a rotation, which must not become a valid password.
+    old = {key: value for key, value in old.items() if value not in ("", None)}
+    old_keys = _keys_of_one(user, old, group)
+    if not keys:
+        option = " --for-servers" if group == "servers" else ""
+        what = f"{group}: {user} has neither a quoted password nor a password hash"
+        mend = f"set a password with `zkd users add {path} {user}{option}`"
+        raise OperatorError(what, str(path), mend, code="no_password")
+    if old and not old_keys:
+        what = f"{group}: {user} has an old password that is neither quoted nor a hash"
+        mend = 'write either old_password: "TEXT" or old_ha1: HASH, or remove that field'
+        raise OperatorError(what, str(path), mend, code="no_password")
+    return keys if old_keys == keys else keys + old_keys
+
+
+def _split(said: Any) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the fields of a user's current and old password, the latter without their prefix."""
+    fields = {str(key): value for key, value in said.items()} if isinstance(said, dict) else {}
+    old = {key.removeprefix(_OLD): fields.pop(key) for key in list(fields) if key.startswith(_OLD)}
+    return fields, old
+
+
+def _keys_of_one(user: str, said: Mapping[str, Any], group: str) -> Keys:
+    """Return the hashes of one password; none if its fields are invalid."""
+    if said.keys() == {"password"} and isinstance(said["password"], str):
         return digest.keys(user, GROUPS[group].realm, said["password"])
-    if isinstance(said, dict) and said.keys() == {"ha1"}:
+    if said.keys() == {"ha1"}:
         try:
             hashes = [bytes.fromhex(one) for one in str(said["ha1"]).split()]
         except ValueError:
             hashes = []
         if 1 <= len(hashes) <= 2 and all(len(one) == _KEY_BYTES for one in hashes):
             return hashes[0], hashes[-1]
-    option = " --for-servers" if group == "servers" else ""
-    raise OperatorError(
-        f"{group}: {user} has neither a quoted password nor a password hash",
-        str(path),
-        f"set a password with `zkd users add {path} {user}{option}`",
-        code="no_password",
-    )
+    return ()
 
 
 def hashed(user: str, group: str, password: str) -> dict[str, str]:
     """Return the hash that the file stores for a password; two hashes if the password is not ASCII
     (see digest.Keys)."""
-    found = dict.fromkeys(digest.keys(user, GROUPS[group].realm, password))
-    return {"ha1": " ".join(one.hex() for one in found)}
+    return {"ha1": _text(digest.keys(user, GROUPS[group].realm, password))}
 
 
-def set_password(path: Path, group: str, name: str, ask: Callable[[], str]) -> bool:
-    """Store the password that `ask` returns, and return whether the user existed. Raises
-    OperatorError."""
+def _text(keys: Keys) -> str:
+    return " ".join(one.hex() for one in dict.fromkeys(keys))
+
+
+def set_password(
+    path: Path, group: str, name: str, ask: Callable[[], str], *, keep_old: bool = False
+) -> tuple[bool, bool, bool]:
+    """Store the password that `ask` returns. With `keep_old`, all valid passwords stay valid.
+    Return whether the user existed, has lost a password, and has two. Raises OperatorError."""
     if not name.isprintable() or not name:
         raise OperatorError("a user name must consist of printable characters", repr(name))
     data = document(path) if on_disk.exists(path) else {}
     members = data[group] = data.get(group) or {}
-    existed = members.pop(name, None) is not None
-    members[name] = hashed(name, group, ask())
+    entry = members.pop(name, None)
+    try:
+        valid = _keys(name, entry, group, path)
+    except OperatorError:
+        if keep_old and entry is not None:
+            raise
+        valid = ()  # a new user, or an invalid entry that this call repairs
+    new = digest.keys(name, GROUPS[group].realm, ask())
+    if new == valid[digest.CURRENT]:
+        old = valid[digest.OLD]
+    elif keep_old and valid[digest.OLD] not in ((), new):
+        what = f"{name} already has two passwords, so nothing was changed"
+        mend = "first withdraw the old one with `zkd users remove --old`"
+        raise OperatorError(what, str(path), mend, code="rotation_unfinished")
+    else:
+        old = valid[digest.CURRENT] if keep_old else ()
+    members[name] = {"ha1": _text(new)} | ({f"{_OLD}ha1": _text(old)} if old else {})
     write(path, data)
-    return existed
+    return entry is not None, not {*valid} <= {*new, *old}, bool(old)
+
+
+def keys_of(path: Path, group: str, name: str) -> Keys:
+    """Return the hashes of a user's passwords. Raises OperatorError if there is no such user."""
+    keys = read(path).groups[group].get(name)
+    if keys is None:
+        raise OperatorError(f"there is no {name} in {group}", str(path), code="unknown_user")
+    return keys
+
+
+def remove_old(path: Path, group: str, name: str) -> None:
+    """Remove a user's old password from the file. Raises OperatorError."""
+    data = document(path)
+    entries = (data.get(group) or {}).items()
+    data[group] = {user: _split(said)[0] if str(user) == name else said for user, said in entries}
+    write(path, data)
 
 
 def remove(path: Path, group: str, name: str) -> None:

@@ -61,7 +61,8 @@ def create(
     The command creates one subdirectory of DIRECTORY per HOST; install it on that host with `zkd
     ensemble install`. DIRECTORY also receives the CA, the operator's profile and a Prometheus
     configuration. Run the command again to add hosts or users, or with other --settings.
-    Existing keys and passwords are never replaced.
+    Existing keys and passwords are never replaced. If you have changed ca.pem or users.yaml in
+    DIRECTORY, the command updates their copies.
 
     \b
     zkd ensemble create main zk1 zk2 zk3 --user app

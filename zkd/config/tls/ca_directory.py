@@ -6,6 +6,7 @@ replaced files by themselves.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -15,16 +16,18 @@ from typing import Final
 from cryptography import x509
 
 from zkd.base import on_disk
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights, textfiles
 from zkd.base.system.files import make_durable, replacing
 from zkd.base.system.ownership import adopt, make_folder
+from zkd.config.dynamic_files import replace_file
 from zkd.config.tls import authority
 from zkd.config.tls.authority import Identity
 from zkd.config.tls.examine import certificates, dates, has_issued, names_of
 
 CA_CERTIFICATE: Final = "ca.pem"
 CA_KEY: Final = "ca.key"
+_CERTIFICATE: Final = re.compile(rb"-+BEGIN CERTIFICATE-+.*?-+END CERTIFICATE-+\s*", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +67,7 @@ def read_ca(directory: Path) -> Identity:
         )
         raise OperatorError("the CA's key is missing", str(key_file), mend, code="not_found")
     key = _read(key_file, trust_file).key
-    own = [one for one in _trusted(trust_file) if one.public_key() == key.public_key()]
+    own = [one for one in certificates_of(trust_file) if one.public_key() == key.public_key()]
     if not own:
         mend = f"put the key of that CA there; a new CA has a new {CA_KEY}"
         what = f"this key does not match {CA_CERTIFICATE}"
@@ -129,17 +132,46 @@ def renew(
 def _reissued(ca: Identity, old: Identity, path: Path, days: int) -> Identity:
     """Return the successor of the certificate in `path`, verified with the ca.pem that is
     distributed beside it. It may move to a newer CA, but not back. Raises OperatorError."""
-    present = old.certificate
-    is_later = present.not_valid_before_utc >= ca.certificate.not_valid_before_utc
+    present, trust_file = old.certificate, path.with_name(CA_CERTIFICATE)
+    trusted = certificates_of(trust_file) if on_disk.exists(trust_file) else [ca.certificate]
+    # While two CAs are trusted, the older one may still issue certificates.
+    chain = [present, *(one for one in trusted if has_issued(one, present))]
+    is_later = all(one.not_valid_before_utc >= ca.certificate.not_valid_before_utc for one in chain)
     if is_later and not has_issued(ca.certificate, present):
         what = f"another CA has issued this certificate, after the CA of {CA_KEY} was created"
         mend = f"copy that CA's {CA_KEY} and {CA_CERTIFICATE} here, or move this file away"
         raise OperatorError(what, str(path), mend, code="untrusted")
     hosts, serves = [name for _, name in names_of(present)], authority.is_for_servers(present)
-    now, trust_file = authority.now(), path.with_name(CA_CERTIFICATE)
+    now = authority.now()
     new = authority.issue(ca, present.subject, hosts, now, days, key=old.key, serves=serves)
-    trusted = _trusted(trust_file) if on_disk.exists(trust_file) else [ca.certificate]
     return verify(new, trusted, str(trust_file))
+
+
+def cas_in(path: Path) -> list[x509.Certificate]:
+    """Return the certificates in a PEM file. Raises OperatorError if there is none."""
+    if cas := certificates_of(path):
+        return cas
+    mend = "specify a PEM file; change a JKS or PKCS#12 store with keytool"
+    raise OperatorError("there is no PEM certificate", str(path), mend, code="invalid_store")
+
+
+def without(store: Path, cas: Sequence[x509.Certificate]) -> bytes | None:
+    """Return a trust store's text without the certificates that have the keys of `cas`; None if it
+    has none of them. Raises OperatorError if no CA would remain."""
+    keys = [ca.public_key() for ca in cas]
+    kept = iter(flags := [one.public_key() not in keys for one in cas_in(store)])
+    if not any(flags):
+        what, mend = "no CA would remain", "add the new CA first, and name only the old one"
+        raise OperatorError(what, str(store), mend, code="invalid_store")
+    text = _CERTIFICATE.sub(lambda one: one[0] * next(kept), textfiles.pem(store.read_bytes()))
+    return None if all(flags) else text
+
+
+def withdraw(store: Path, cas: Sequence[x509.Certificate]) -> None:
+    """Remove CAs from a trust store, in one step. Raises OperatorError."""
+    if (text := without(store, cas)) is not None:
+        with os_errors_as("cannot be written", store):
+            replace_file(store, text, store)
 
 
 def _read(*paths: Path) -> Identity:
@@ -147,7 +179,8 @@ def _read(*paths: Path) -> Identity:
         return authority.read_identity(b"".join(textfiles.pem(one.read_bytes()) for one in paths))
 
 
-def _trusted(path: Path) -> list[x509.Certificate]:
+def certificates_of(path: Path) -> list[x509.Certificate]:
+    """Return the certificates in a PEM file. Raises OperatorError."""
     with _reading(path):
         return certificates(textfiles.pem(path.read_bytes()))
 

@@ -90,6 +90,11 @@ def has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
     return True
 
 
+def is_issued_by(cas: Iterable[x509.Certificate], chain: Sequence[x509.Certificate]) -> bool:
+    """Whether one of these CAs is in a chain, or has issued one of its certificates."""
+    return any(ca == one or has_issued(ca, one) for ca in cas for one in chain)
+
+
 def ends(store_set: Set) -> dict[Path, datetime.datetime]:
     """When the first certificate of each file of a set ends. Raises OperatorError, ValueError."""
     found = {}

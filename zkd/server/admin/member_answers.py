@@ -32,6 +32,7 @@ TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "callers": author_answers.callers,
     "backups": member_reports.backups,
     "contacts": member_reports.contacts,
+    "credentials": member_reports.credentials,
     "tenants": member_reports.tenants,
     "id": lambda state, _: state.config.my_id or 0,
     "series": lambda state, asked: state.views.series(asked),

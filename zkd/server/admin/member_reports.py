@@ -46,7 +46,7 @@ class MemberState:
     authors: AuthorCollector
 
 
-# -- the topics "contacts", "tenants" and "backups" ------------------------------------------------
+# -- the topics "contacts", "tenants", "credentials" and "backups" ---------------------------------
 
 
 def contacts(state: MemberState, _: Any) -> dict[str, Any]:
@@ -62,6 +62,13 @@ def tenants(state: MemberState, _: Any) -> dict[str, Any]:
     rows = tenants_in(merge(answer.get("metrics", {}) for answer in answers.by_name.values()))
     leads = answers.by_name.get("peer", {}).get("mode") in ("leader", "standalone")
     return {"leads": leads, "tenants": [asdict(row) for row in rows]}
+
+
+def credentials(state: MemberState, asked: Any) -> dict[str, Any]:
+    """Whether this server depends on a password or a CA that is to be withdrawn."""
+    from zkd.ops.local.credentials import report  # imports YAML and cryptography
+
+    return report(state.config, asked)
 
 
 def backups(state: MemberState, _: Any) -> dict[str, Any]:

@@ -112,7 +112,12 @@ class OwnViews:
         parts = self.frontends.ask_all(ConnectedCallers())
         if len(parts) < len(self.frontends.names):
             raise ApiError("unavailable", "one of its front-ends did not respond")
-        return self._callers.answer(chain(*parts))
+        table = self._callers.answer(chain(*parts))
+        if rows := [row for row in table["rows"] if row["credential"]]:
+            from zkd.ops.local.credentials import name_passwords  # imports YAML and cryptography
+
+            name_passwords(self._config, rows)
+        return table
 
     def _requests(self, session: int) -> list[Json]:
         parts = self.frontends.ask_all(RecentRequests(session))

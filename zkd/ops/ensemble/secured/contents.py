@@ -28,9 +28,11 @@ _COMMON_NAME_MAX: Final = 64
 
 @dataclass(slots=True)
 class Secrets:
-    """What all members share. `users`: the users file as YAML has it."""
+    """What all members share. `trusted`: the content of ca.pem, which has two CAs during a
+    rotation. `users`: the users file as YAML has it."""
 
     ca: Identity
+    trusted: bytes
     session_key: bytes
     operator_password: str
     users: dict[str, Any]
@@ -49,7 +51,7 @@ def new_secrets(ensemble: str) -> Secrets:
         f"zkd CA {ensemble}".encode()[:_COMMON_NAME_MAX].decode(errors="ignore")
     )
     ca = authority.new_authority(name, authority.now(), authority.CA_DAYS)
-    made = Secrets(ca, f"{_secret()}\n".encode(), _secret(), {})
+    made = Secrets(ca, ca.certificate_pem(), f"{_secret()}\n".encode(), _secret(), {})
     made.add_user(names.OPERATOR, made.operator_password)
     made.add_user(_MEMBER_LOGIN, _secret(), "servers")
     return made
@@ -72,16 +74,15 @@ class EnsembleFiles:
 
     def shared(self) -> Files:
         """The files beside the members' directories."""
-        ca = self.secrets.ca
         return {
             names.TEMPLATE: self.template.encode(),
-            names.CA_KEY: ca.key_pem(),
+            names.CA_KEY: self.secrets.ca.key_pem(),
             names.SESSION_KEY: self.secrets.session_key,
             names.USERS_FILE: self.secrets.users_file(),
             **self.named_files(),
             **self._client(names.OPERATOR, self.secrets.operator_password),
             f"{names.PROMETHEUS}.yml": texts.prometheus().encode(),
-            f"{names.PROMETHEUS}/{names.CA_CERTIFICATE}": ca.certificate_pem(),
+            f"{names.PROMETHEUS}/{names.CA_CERTIFICATE}": self.secrets.trusted,
             f"{names.PROMETHEUS}/{names.PROMETHEUS}.pem": self._certificate(names.PROMETHEUS),
         }
 
@@ -93,7 +94,7 @@ class EnsembleFiles:
             names.CONFIG: texts.member_config(self.template, members, line).encode(),
             names.MYID: f"{line.id}\n".encode(),
             names.SERVER_CERTIFICATE: self._certificate(f"{names.MEMBER_PREFIX}{line.id}", [host]),
-            names.CA_CERTIFICATE: self.secrets.ca.certificate_pem(),
+            names.CA_CERTIFICATE: self.secrets.trusted,
             names.SESSION_KEY: self.secrets.session_key,
             names.USERS_FILE: self.secrets.users_file(),
             names.PROFILE: profile.encode(),
@@ -115,7 +116,7 @@ class EnsembleFiles:
 
     def _client(self, user: str, password: str) -> Files:
         return {
-            names.CA_CERTIFICATE: self.secrets.ca.certificate_pem(),
+            names.CA_CERTIFICATE: self.secrets.trusted,
             f"{user}.pem": self._certificate(user),
             f"{user}.password": f"{password}\n".encode(),
             names.PROFILE: texts.profile(self._servers(), f"{user}.pem", user).encode(),

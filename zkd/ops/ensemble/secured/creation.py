@@ -32,7 +32,7 @@ _ID_MAX = 255
 @dataclass(slots=True)
 class Written:
     """The result of one run. `joiners`: members of `members` that the ensemble does not know.
-    `changed`: the files that were replaced in the directories of members."""
+    `changed`: the files that were replaced in the subdirectories."""
 
     is_new: bool
     members: list[ServerLine] = field(default_factory=list)
@@ -120,7 +120,8 @@ def extend(
     days: int,
     settings_file: Path | None = None,
 ) -> Written:
-    """Write the members and users that an existing ensemble directory does not have.
+    """Write the members and users that an existing ensemble directory does not have, and update
+    the copies of its ca.pem and its users file.
 
     `settings_file` replaces the further settings of all members."""
     source = directory / names.TEMPLATE
@@ -160,11 +161,15 @@ def extend(
     if checked := [*written.members, *(present if settings_file else ())]:
         after, where = _members_in(template, source), str(settings_file or source)
         written.warnings += _warnings(files | configs, checked, after, where)
+    for name in files_in.dropped_cas(directory):
+        written.warnings.append(f"the copies of {names.CA_CERTIFICATE} no longer have a CA {name}")
     files_in.add(directory, files)
     if settings_file or template.strip() != stored.strip():
         files_in.update(directory, {names.TEMPLATE: template.encode()} | contents.named_files())
     for line in present:
         configs |= below(line.addresses[0].host, contents.named_files())
+    for copy in files_in.trust_copies(directory):
+        configs[str(copy.relative_to(directory))] = secrets.trusted
     written.changed += files_in.update(directory, configs)
     if written.users:
         users_file.write(directory / names.USERS_FILE, secrets.users)
@@ -303,9 +308,10 @@ def _warnings(
 def next_steps(directory: Path, written: Written) -> Iterator[str]:
     """Yield the commands that install what was written."""
     hosts = [line.addresses[0].host for line in written.members]
-    changed = (path.relative_to(directory).parts[0] for path in written.changed)
+    owners = (path.relative_to(directory).parts[0] for path in written.changed)
+    changed = [name for name in owners if name not in (names.USERS, names.PROMETHEUS)]
     is_rewritten = len(written.members) > len(written.joiners)
-    replaces = written.has_new_settings and (bool(written.changed) or is_rewritten)
+    replaces = written.has_new_settings and (bool(changed) or is_rewritten)
     option = ["--replace-settings"] if replaces else []
     installed = dict.fromkeys((*changed, *hosts))
     for host in installed:

@@ -14,7 +14,8 @@ from zkd.base.errors import OperatorError, system_code
 from zkd.base.sasl import users
 from zkd.base.system.files import make_durable
 from zkd.config import Config, ConfigError, dynamic_files, properties
-from zkd.config.tls.ca_directory import read_ca
+from zkd.config.tls.ca_directory import certificates_of, read_ca
+from zkd.config.tls.examine import is_issued_by
 from zkd.ops.ensemble.secured import names, texts
 from zkd.ops.ensemble.secured.contents import Files, Secrets
 
@@ -44,11 +45,11 @@ def read_text(path: Path) -> str:
 def read_secrets(directory: Path) -> Secrets:
     """The secrets of an existing ensemble. Raises OperatorError."""
     with reporting(directory):
-        ca = read_ca(directory)
+        ca, trusted = read_ca(directory), (directory / names.CA_CERTIFICATE).read_bytes()
         session_key = (directory / names.SESSION_KEY).read_bytes()
     password = read_text(directory / names.OPERATOR_PASSWORD).strip()
     users.read(directory / names.USERS_FILE)
-    return Secrets(ca, session_key, password, users.document(directory / names.USERS_FILE))
+    return Secrets(ca, trusted, session_key, password, users.document(directory / names.USERS_FILE))
 
 
 def certificates_in(directory: Path) -> list[Path]:
@@ -59,6 +60,29 @@ def certificates_in(directory: Path) -> list[Path]:
     paths = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
     own = (path for path in paths if path.parent != directory / names.SHARED_FILES)
     return [path for path in own if path.name != names.CA_CERTIFICATE]
+
+
+def trust_copies(directory: Path) -> list[Path]:
+    """Return the copies of ca.pem that members, users and Prometheus have."""
+    hosts = (path.parent for path in directory.glob(f"*/{names.MYID}"))
+    owners = (*hosts, *directory.glob(f"{names.USERS}/*"), directory / names.PROMETHEUS)
+    return sorted(filter(on_disk.is_file, (owner / names.CA_CERTIFICATE for owner in owners)))
+
+
+def dropped_cas(directory: Path) -> list[str]:
+    """Return the names of the CAs that a copy of ca.pem has and the original lacks. Raises
+    OperatorError if a member, a user or Prometheus still depends on one."""
+    source, copies = directory / names.CA_CERTIFICATE, trust_copies(directory)
+    kept = certificates_of(source)
+    dropped = {ca for copy in copies for ca in certificates_of(copy) if ca not in kept}
+    owners = {directory, *(copy.parent for copy in copies)}
+    for path in certificates_in(directory) if dropped else ():
+        chain = certificates_of(path) if path.parent in owners else []
+        if is_issued_by(dropped, chain) and not is_issued_by(kept, chain):
+            what = f"this file lacks the CA of {path}, so nothing was changed"
+            mend = "keep both CAs in it until `zkd tls renew` has replaced all certificates"
+            raise OperatorError(what, str(source), mend, code="untrusted")
+    return sorted(ca.subject.rfc4514_string() for ca in dropped)
 
 
 def shared_files(directory: Path) -> Files:

@@ -218,6 +218,7 @@ class Authenticator:
             identities = exchange.identities if exchange is not None else None
             client.login = exchange if identities is None else None
             if identities:
+                client.credential = getattr(exchange, "zkd_credential", "")
                 self._logins.grant(client, SASL, api.Login(identities, state=PLAIN), monotonic())
             self._answer(client, xid, replies.buffer(answer))
 
