@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from typing import TYPE_CHECKING, Final
+
+from zkd.base.errors import OperatorError
 
 if TYPE_CHECKING:
     from zkd.config.model import Config
@@ -13,6 +15,29 @@ STRONG_SCHEMES: Final = frozenset({"sasl", "x509"})
 
 UNPROVED: Final = frozenset({"ip", "digest"})
 """What every caller can say: that it has an address, and any `user:password`."""
+
+
+def required_schemes(config: Config) -> frozenset[str]:
+    """The schemes in one of which each client must log in; empty if a login is optional."""
+    if config.session_require_client_sasl_auth:
+        return frozenset({"sasl"})
+    return frozenset(config.enforce_auth_schemes if config.enforce_auth_enabled else ())
+
+
+def check_schemes(config: Config, available: Sequence[str]) -> None:
+    """Raise OperatorError if a scheme that is required or on trial is not among `available`."""
+    for key, wanted in (
+        (login_key(config), required_schemes(config)),
+        ("enforce.auth.trial", frozenset(config.enforce_auth_trial)),
+    ):
+        if missing := wanted.difference(available):
+            raise OperatorError(
+                f"clients cannot authenticate with the scheme {min(missing)}, which this server "
+                "does not provide",
+                key,
+                f"the available schemes are {', '.join(available)}; sasl requires sasl.users "
+                "or another source of users",
+            )
 
 
 def needs_login(config: Config) -> bool:

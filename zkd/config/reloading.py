@@ -6,14 +6,16 @@ server. The others are logged, and wait for a restart.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
-from dataclasses import dataclass
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
 
+from zkd.base.errors import OperatorError
 from zkd.config import keys
 from zkd.config.key import KeyAction
+from zkd.config.logins import check_schemes
 from zkd.config.model import Config
 
 PLUGIN: Final = "plugin."
@@ -23,6 +25,9 @@ RESTART: Final = "restart"
 OUTDATED: Final = "outdated"
 """The outcomes of offering settings to a plugin that finds no error in them. A plugin is outdated
 if it has not reloaded although one of its files has changed."""
+_LOGINS: Final = ("sessionRequireClientSASLAuth", "enforce.auth.")
+_PORTS: Final = ("clientPort", "secureClientPort", "client.port", "server.N", "ssl.")
+"""The beginnings of the keys that decide who reaches a client port, and with which certificate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +60,33 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
     if (old.membership, old.my_id) != (new.membership, new.my_id):
         fixed.append("server.N")
     return ChangedSettings(tuple(names), changed), tuple(fixed)
+
+
+def reloadable_now(
+    old: Config, new: Config, schemes: Sequence[str]
+) -> tuple[ChangedSettings, tuple[str, ...]]:
+    """Like `differences`, for a server that provides `schemes` (none if that is not known yet).
+
+    The required logins also wait for a restart if they depend on another key that does. Otherwise
+    the step from SASL to certificates would open the plain port, or lock out every client.
+    Raises OperatorError for a required scheme that a restart would not provide either.
+    """
+    changed, fixed = differences(old, new)
+    logins = [
+        key for key in keys.TABLE if key.name in changed.keys and key.name.startswith(_LOGINS)
+    ]
+    if not logins:
+        return changed, fixed
+    try:
+        check_schemes(new, schemes)
+    except OperatorError:
+        if schemes and not fixed:
+            raise
+    else:
+        if not any(name.startswith(_PORTS) for name in fixed):
+            return changed, fixed
+    kept = replace(new, **{key.attribute: getattr(old, key.attribute) for key in logins})
+    return differences(old, kept)[0], (*fixed, *(key.name for key in logins))
 
 
 def take_texts(config: Config, new: Config, names: Container[str]) -> None:

@@ -19,7 +19,7 @@ def plugin_config(server: Config, kinds: Collection[str] = api.KINDS) -> api.Con
     entries that zkd derives from them."""
     if _KNOWING_THE_SERVER.isdisjoint(kinds):
         return server.raw
-    return {**server.raw, **_identity(server), **_access(server)}
+    return {**server.raw, **_identity(server), **access_entries(server)}
 
 
 def _identity(server: Config) -> dict[str, str]:
@@ -31,7 +31,7 @@ def _identity(server: Config) -> dict[str, str]:
     return {api.INSTANCE: f"{address}/{server.my_id}", api.SERVER_ID: str(server.my_id)}
 
 
-def _access(server: Config) -> dict[str, str]:
+def access_entries(server: Config) -> dict[str, str]:
     """The entries that say who may read the metrics that contain names."""
     is_closed = strangers_are_refused(server) or server.roles_required
     entries = {api.LOGIN_REQUIRED: "true"} if is_closed else {}

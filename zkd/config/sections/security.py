@@ -278,19 +278,33 @@ class SecuritySettings:
         "Keep a client connected after its SASL authentication fails.",
     )
     session_require_client_sasl_auth: bool = setting(
-        "sessionRequireClientSASLAuth", FLAG, False, "Require clients to authenticate with SASL."
+        "sessionRequireClientSASLAuth",
+        FLAG,
+        False,
+        "Require clients to authenticate with SASL.",
+        reloadable=True,
     )
     enforce_auth_enabled: bool = setting(
         "enforce.auth.enabled",
         FLAG,
         False,
         "Require clients to authenticate with one of enforce.auth.schemes.",
+        reloadable=True,
     )
     enforce_auth_schemes: tuple[str, ...] = setting(
         "enforce.auth.schemes",
         WORDS,
         (),
         "Authentication schemes that satisfy enforce.auth.enabled.",
+        reloadable=True,
+    )
+    enforce_auth_trial: tuple[str, ...] = setting(
+        "enforce.auth.trial",
+        WORDS,
+        (),
+        "Record the clients that would be refused if these schemes were required. Refuses nobody.",
+        own=True,
+        reloadable=True,
     )
     ensemble_auth_names: tuple[str, ...] = setting(
         "ensembleAuthName",

@@ -30,6 +30,7 @@ from zkd.base.system.priority import in_background
 from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
+from zkd.plugins.configuration import access_entries, plugin_config
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.exporters import ExporterRunner
@@ -93,6 +94,9 @@ class Admin:
         self.plugins: loader.PluginSet | None = None
         self.observers: ObserverRunner | None = None
         self.exporters: ExporterRunner | None = None
+        self._access: dict[str, str] = {}
+        """The `access_entries` with which the exporters were made."""
+        self._renewing = threading.Lock()
         self.certificates = Certificates(self.log, self.config)
         self._history = ""
         """The name of the history whose log the observers read."""
@@ -131,6 +135,7 @@ class Admin:
         self.web: WebServer | None = None
         self._loaded: SimpleQueue[loader.PluginSet | BaseException] = SimpleQueue()
         child.on_launches = self._launches
+        child.on_reload = self._follow_access
 
     # -- the loop ------------------------------------------------------------------------------
 
@@ -280,6 +285,7 @@ class Admin:
     def _load(self) -> None:
         """Import the configured plugins. This method runs in a thread."""
         try:
+            self._access = access_entries(self.config)
             loaded = self.child.plugins.load("admin")
             self._loaded.put(loaded)
         except Exception as error:  # noqa: BLE001  the thread's main loop; raised in the process's
@@ -301,6 +307,7 @@ class Admin:
         loaded.faults.feed(self.metrics.registry.counter_set("zkd_plugin_faults_total").add)
         self.exporters = ExporterRunner(loaded.exporters, self.read_metrics, faults=loaded.faults)
         self.exporters.start()
+        self._follow_access()
         self.traces.start()
         self.child.plugins.include(lambda: [*self.traces.rows, *self.snapshots.rows])
         self._start_observers()
@@ -310,6 +317,25 @@ class Admin:
             exporters=[exporter.item.name for exporter in loaded.exporters],
             refused=len(loaded.refused),
         )
+
+    def _follow_access(self) -> None:
+        if self.plugins is not None and self.plugins.exporters:
+            threading.Thread(target=self._renew_exporters, name="exporters", daemon=True).start()
+
+    def _renew_exporters(self) -> None:
+        """Make the exporters again if a reload has changed who may see names, because they read
+        that only once. This method runs in a thread."""
+        assert self.plugins is not None and self.exporters is not None
+        with self._renewing:
+            if (access := access_entries(self.config)) == self._access:
+                return
+            self._access, faults = access, self.plugins.faults
+            self.exporters.stop()
+            made = loader.gather(
+                plugin_config(self.config), ("metrics",), permissions=False, faults=faults
+            )
+            self.exporters = ExporterRunner(made.exporters, self.read_metrics, faults=faults)
+            self.exporters.start()
 
     def _heard(self, committed: int) -> None:
         """Pass the committed zxid that storage has reported to the recorder and the observers."""

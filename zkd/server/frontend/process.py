@@ -21,6 +21,7 @@ from zkd.base.bus.txns import ZXID
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.units import hexadecimal
 from zkd.config.derived import serves_tls
+from zkd.config.logins import check_schemes, required_schemes
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.child import Child, SupervisorGone, collect_cycles
 from zkd.server.frontend.connections import states
@@ -31,7 +32,7 @@ from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.flow.waiting_clients import keep_alive
 from zkd.server.frontend.grant import AppliedZxid, Grant
-from zkd.server.frontend.logins.authenticator import Authenticator, required_schemes
+from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.logins.client_logins import ClientLogins
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.other_frontends import OtherFrontEnds
@@ -114,6 +115,8 @@ class FrontEndProcess:
         child, config = self.child, self.config
         plugins = child.plugins.load("frontend")
         self.auth = AuthRegistry(plugins, config.raw)
+        check_schemes(config, self.auth.schemes)
+        child.say(schemes=self.auth.schemes)
         self.metrics = FrontEndMetrics(child.name, config, self.log)
         self.clients = Clients()
         self.grant = Grant()
@@ -177,7 +180,7 @@ class FrontEndProcess:
         config, loop, reporters = self.config, self.loop, self.reporters
         self.logins = ClientLogins(
             config, loop, self.log, self.auth, self.clients, self.to_peer, self.tenants,
-            self.metrics, required_schemes(config, self.auth),
+            self.metrics,
         )
         self.authenticator = Authenticator(
             config, loop, self.log, self.auth, self.clients, self.logins, self.writes, self.metrics,
@@ -261,6 +264,7 @@ class FrontEndProcess:
         self.tenants.configure()
         self.reporters.configure()
         self.reads.watch_limits.configure(config)
+        self.authenticator.require(required_schemes(config))
 
     def _on_listeners(self) -> None:
         self.tls = self.tls or self._new_tls_port()

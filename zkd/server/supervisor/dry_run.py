@@ -18,13 +18,13 @@ from zkd.base.system.network import SocketAddress
 from zkd.base.system.service_user import ServiceUser
 from zkd.config import Config, Finding, Level, exposures, runtime
 from zkd.config.derived import own_addresses, serves_tls, storage_settings
+from zkd.config.logins import check_schemes
 from zkd.config.tls.contexts import Stores, admin_context, server_context
 from zkd.ops.local import data_folders
 from zkd.ops.local.units import STATE
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.configuration import plugin_config
-from zkd.server.frontend.logins.authenticator import required_schemes
 from zkd.server.frontend.ports import tls
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
@@ -213,7 +213,7 @@ def _client_logins(config: Config) -> None:
     settings = plugin_config(config, ("auth",))
     with closing(loader.load(settings, "peer")) as plugins:  # an audit sink would create files
         auth = AuthRegistry(plugins, settings)
-        required_schemes(config, auth)
+        check_schemes(config, auth.schemes)
         if serves_tls(config):
             tls.require_provider(config, auth)
 

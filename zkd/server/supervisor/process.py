@@ -438,6 +438,7 @@ class Supervisor:
             if "stack" in message:
                 worker.stacks_due = 0.0
                 self._stacks.log(worker.name, worker.pid, *message["stack"])
+            self._reloader.schemes = message.get("schemes", self._reloader.schemes)
             if message.get("reloads_plugins"):
                 worker.reloads_plugins = True
             if "plugins_answer" in message:

@@ -13,16 +13,17 @@ import contextlib
 import json
 import pickle
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
-from zkd.config import Config, Finding, differences
+from zkd.config import Config, Finding
 from zkd.config.reloading import (
     OUTDATED,
     RELOADABLE,
     RELOADED,
     plugin_keys,
+    reloadable_now,
     take_plugin_keys,
     take_texts,
     with_keys_of,
@@ -43,12 +44,19 @@ class ReloadRound:
     """One reload, from the reading of the file until its outcome is known."""
 
     def __init__(
-        self, number: int, old: Config, new: Config, workers: Iterable[Worker], now: float
+        self,
+        number: int,
+        old: Config,
+        new: Config,
+        workers: Iterable[Worker],
+        now: float,
+        schemes: Sequence[str] = (),
     ) -> None:
-        """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large."""
+        """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large, or
+        if a required scheme is not among `schemes`."""
         self.number = number
         self.new = new
-        self.changed, self._fixed = differences(old, new)
+        self.changed, self._fixed = reloadable_now(old, new, schemes)
         self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
         self.offered = plugin_keys(new.raw)
         self.refusal: OperatorError | None = None
@@ -130,6 +138,8 @@ class Reloader:
         """Whether SIGHUP has requested a reload that has not begun yet."""
         self.refused = False
         """Whether the last reload was refused."""
+        self.schemes: Sequence[str] = ()
+        """The auth schemes that the front-ends have reported."""
         self._count = 0
         self._round: ReloadRound | None = None
         """The reload in progress, which waits for the answers of the children's plugins."""
@@ -153,7 +163,9 @@ class Reloader:
         try:
             new = self._read_again()
             conceal(new.raw)
-            started = ReloadRound(self._count, self._config, new, self._workers, time.monotonic())
+            started = ReloadRound(
+                self._count, self._config, new, self._workers, time.monotonic(), self.schemes
+            )
             logs.setup(new.log_config, "supervisor", server=self._config.name)
         except OperatorError as e:
             self._refuse(e)
@@ -178,7 +190,7 @@ class Reloader:
             self._refuse(ended.refusal)
             return
         self._config.take(ended.changed.values)
-        take_texts(self._config, ended.new, RELOADABLE)
+        take_texts(self._config, ended.new, RELOADABLE.difference(ended.needs_restart))
         self._publish()
         send_to_all(
             self._workers, reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode()

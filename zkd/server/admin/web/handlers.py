@@ -26,6 +26,7 @@ from zkd.base.bus.queries import Query
 from zkd.base.http_guard import HttpRefusal
 from zkd.config import Config
 from zkd.config.kinds import Network
+from zkd.config.logins import client_schemes
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin import gate, whole_tree
 from zkd.server.admin.console.errors import ApiError
@@ -140,6 +141,7 @@ class Handler(RequestHandler):
         certificate = self.request.get_ssl_certificate(binary_form=True) if under_tls else None
         shown = certificate if isinstance(certificate, bytes) else None
         self.origin = Origin(self.address(), 0, under_tls, shown)
+        self._required = client_schemes(site.config)
 
     async def prepare(self) -> None:
         """Refuse a caller that does not meet the route's need: the handler's method never runs."""
@@ -211,9 +213,11 @@ class Handler(RequestHandler):
                 raise Denied("unavailable", NOT_SERVING) from None
 
     async def admit_again(self) -> None:
-        """Check a login that can end again, because a body can take long. Raises Denied."""
+        """Check the caller again if its login can end, or if a reload has changed the required
+        logins, because a body can take long. Raises Denied."""
         granted = self.login.granted if self.login is not None else None
-        if granted is not None and (granted.expires_at, granted.recheck_s) != (None, None):
+        can_end = granted is not None and (granted.expires_at, granted.recheck_s) != (None, None)
+        if can_end or client_schemes(self.site.config) != self._required:
             await self.admit(self.route.need)
 
     def refuse(self, denied: Denied) -> None:

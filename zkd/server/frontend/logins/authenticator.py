@@ -7,7 +7,8 @@ take long run in the event loop, because the way to a thread and back costs more
 With `enforce.auth.*` or `sessionRequireClientSASLAuth`, a connection is UNPROVEN until it has an
 identity of a required scheme. Any request but a login closes it with error -124
 (`AuthenticationHelper.java`). After expired credentials, its requests get NOAUTH instead, until the
-application adds valid ones.
+application adds valid ones. A reload can make a connection UNPROVEN. It is closed instead if it has
+watches or unanswered requests, because their events and replies must not reach it.
 
 A connection is *undecided* if an auth plugin has not answered `on_connect` in time. It is served
 with the identity `undecided:SCHEME`, and gets OPERATIONTIMEOUT where an ACL would refuse it. The
@@ -22,7 +23,6 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
-from zkd.base.errors import OperatorError
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Err, Op
 from zkd.config import Config
@@ -32,7 +32,7 @@ from zkd.plugins.logins import PLAIN, SASL
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.frames import PING_BYTES, without_pings
-from zkd.server.frontend.logins.client_logins import ClientLogins
+from zkd.server.frontend.logins.client_logins import ClientLogins, lacks_login
 from zkd.server.frontend.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.audit import Audit
 from zkd.server.frontend.writing.write_queue import WriteQueue
@@ -71,12 +71,12 @@ class Authenticator:
         self._loop = loop
         self._log = log
         self._auth = auth
+        self._clients = clients
         self._logins = logins
         self._writes = writes
         self._metrics = metrics
         self._audit = audit
         self._resume = resume
-        self.required = logins.required
         self.undecided: dict[ClientConnection, float] = {}
         """The connections for which an auth plugin's `on_connect` timed out, and when to retry."""
         self._ping_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
@@ -205,7 +205,7 @@ class Authenticator:
         if isinstance(result, api.AuthFailed):
             self._count_failed(client, SASL, str(result))
             client.login = None
-            if SASL in self.required:
+            if SASL in self._logins.required:
                 self._end(client, xid, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH, replies.NULL)
             elif self._config.allow_sasl_failed_clients:
                 self._answer(client, xid, replies.NULL)
@@ -262,9 +262,25 @@ class Authenticator:
 
     # -- clients that must log in ------------------------------------------------------------------
 
-    def is_proven(self, client: ClientConnection) -> bool:
-        """Return whether the client has an identity of a required scheme, or needs none."""
-        return client.trusted or self._logins.is_proven(client)
+    def must_log_in(self, client: ClientConnection) -> bool:
+        """Return whether the client may send nothing but logins."""
+        return lacks_login(client, self._logins.required)
+
+    def require(self, schemes: frozenset[str]) -> None:
+        """Require other schemes from now on, also of the clients that are connected."""
+        if schemes == self._logins.required:
+            return
+        self._logins.required = schemes
+        for client in list(self._clients.sessions.values()):
+            must = self.must_log_in(client)
+            if must and (client.pending or client.watching or client.backlog is not None):
+                client.refuse("login.required", schemes=",".join(sorted(schemes)))
+            elif not must and self._logins.expired.get(client):
+                client.close("the client has to set its watches again")
+            elif client.state == (states.OPEN if must else states.UNPROVEN):
+                client.hold()
+                self._resume(client)
+                client.flush()
 
     def answer_unproven(self, client: ClientConnection, xid: int, op: int) -> None:
         """Answer a request, other than a login, of a client that must log in first."""
@@ -274,7 +290,7 @@ class Authenticator:
             code = client.code_for(Err.SESSION_CLOSED_REQUIRE_SASL_AUTH)
             client.out.append(replies.header(0, xid, 0, code))
             client.flush()
-            client.refuse("login.required", schemes=",".join(sorted(self.required)))
+            client.refuse("login.required", schemes=",".join(sorted(self._logins.required)))
         elif op == Op.PING:
             client.reply(-2, 0)
         elif op == Op.CLOSE_SESSION and client.session_state != states.CUT_OFF:
@@ -323,25 +339,3 @@ class Authenticator:
                 if identity[0] != UNDECIDED and identity not in identities
             ]
             self._logins.set_lasting(client, (*identities, *others))
-
-
-def required_schemes(config: Config, auth: AuthRegistry) -> frozenset[str]:
-    """Return the auth schemes in one of which each client must log in; empty if login is optional.
-    Raise OperatorError if this server does not provide a required scheme."""
-    wanted: tuple[str, ...]
-    if config.session_require_client_sasl_auth:
-        key, wanted = "sessionRequireClientSASLAuth", (SASL,)
-    elif config.enforce_auth_enabled:
-        key, wanted = "enforce.auth.schemes", config.enforce_auth_schemes
-    else:
-        return frozenset()
-    for scheme in wanted:
-        if scheme not in auth.schemes:
-            raise OperatorError(
-                f"clients must authenticate with the scheme {scheme}, which this server does not "
-                "provide",
-                key,
-                f"the available schemes are {', '.join(auth.schemes)}; sasl requires sasl.users "
-                "or another source of users",
-            )
-    return frozenset(wanted)

@@ -59,9 +59,7 @@ class ClientLogins:
         to_peer: ToPeer,
         tenants: Tenants,
         metrics: FrontEndMetrics,
-        required: frozenset[str],
     ) -> None:
-        """Unless `required` is empty, each client needs an identity of one of these schemes."""
         self.expired: dict[ClientConnection, bool] = {}
         """The clients that sent expired credentials; True if a setWatches was then refused."""
         self._config = config
@@ -72,7 +70,8 @@ class ClientLogins:
         self._to_peer = to_peer
         self._tenants = tenants
         self._metrics = metrics
-        self.required = required
+        self.required: frozenset[str] = frozenset()
+        """Unless this is empty, each client needs an identity of one of these schemes."""
         self._books: dict[ClientConnection, LoginBook] = {}
         self._queues: dict[tuple[str, str], CallQueue] = {}
         self._retries: dict[ClientConnection, list[Retry]] = {}
@@ -359,6 +358,14 @@ class ClientLogins:
             self._retries[client].remove(retry)
             if isinstance(result, Login):
                 self.grant(client, retry.scheme, result, asked)
+
+
+def lacks_login(client: ClientConnection, schemes: frozenset[str]) -> bool:
+    """Return whether a server that requires one of `schemes` refuses the client's requests.
+    Enforcement and its trial both decide by this."""
+    if not schemes or client.trusted:
+        return False
+    return not any(scheme in schemes for scheme, _ in client.identities)
 
 
 def _end_of(login: Login) -> float:

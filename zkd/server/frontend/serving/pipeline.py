@@ -103,7 +103,6 @@ class Pipeline:
         self._other_frontends = other_frontends
         self._tenants = tenants
         self._authenticator = authenticator
-        self._requires_login = bool(authenticator.required)
         self._reads = reads
         self._writes = writes
         self._reporters = reporters
@@ -619,7 +618,7 @@ class Pipeline:
         if self._tenants.on and not self._tenants.identify(client):
             client.refuse("tenant.watches")
             return
-        if self._requires_login and not self._authenticator.is_proven(client):
+        if self._authenticator.must_log_in(client):
             client.require_login()
             self._handle_unproven(client)
             return
