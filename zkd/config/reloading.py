@@ -25,7 +25,11 @@ RESTART: Final = "restart"
 OUTDATED: Final = "outdated"
 """The outcomes of offering settings to a plugin that finds no error in them. A plugin is outdated
 if it has not reloaded although one of its files has changed."""
-_LOGINS: Final = ("sessionRequireClientSASLAuth", "enforce.auth.")
+_LOGINS: Final = {
+    key.name: key.attribute
+    for key in keys.TABLE
+    if key.name.startswith(("sessionRequireClientSASLAuth", "enforce.auth."))
+}
 _PORTS: Final = ("clientPort", "secureClientPort", "client.port", "server.N", "ssl.")
 """The beginnings of the keys that decide who reaches a client port, and with which certificate."""
 
@@ -72,9 +76,7 @@ def reloadable_now(
     Raises OperatorError for a required scheme that a restart would not provide either.
     """
     changed, fixed = differences(old, new)
-    logins = [
-        key for key in keys.TABLE if key.name in changed.keys and key.name.startswith(_LOGINS)
-    ]
+    logins = [name for name in changed.keys if name in _LOGINS]
     if not logins:
         return changed, fixed
     try:
@@ -85,8 +87,8 @@ def reloadable_now(
     else:
         if not any(name.startswith(_PORTS) for name in fixed):
             return changed, fixed
-    kept = replace(new, **{key.attribute: getattr(old, key.attribute) for key in logins})
-    return differences(old, kept)[0], (*fixed, *(key.name for key in logins))
+    kept = replace(new, **{attribute: getattr(old, attribute) for attribute in _LOGINS.values()})
+    return differences(old, kept)[0], (*fixed, *logins)
 
 
 def take_texts(config: Config, new: Config, names: Container[str]) -> None:

@@ -325,7 +325,8 @@ class Admin:
     def _renew_exporters(self) -> None:
         """Make the exporters again if a reload has changed who may see names, because they read
         that only once. This method runs in a thread."""
-        assert self.plugins is not None and self.exporters is not None
+        assert self.plugins is not None
+        assert self.exporters is not None
         with self._renewing:
             if (access := access_entries(self.config)) == self._access:
                 return

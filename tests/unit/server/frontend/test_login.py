@@ -16,11 +16,11 @@ from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.errors import OperatorError
 from zkd.config import load
+from zkd.config.logins import check_schemes
 from zkd.plugins.api import Login, Unavailable
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.frames import without_pings
 from zkd.server.frontend.logins import login_book
-from zkd.server.frontend.logins.authenticator import required_schemes
 from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, monotonic_end, recheck_at
 from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall
 
@@ -63,11 +63,11 @@ def test_a_client_cannot_have_identities_without_end(front: InOneProcess) -> Non
 
 def test_a_scheme_that_nobody_has_cannot_be_required(front: InOneProcess) -> None:
     auth = front.frontend.auth
-    assert required_schemes(front.frontend.config, auth) == frozenset()
+    check_schemes(front.frontend.config, auth.schemes)
     settings = {"enforce.auth.enabled": "true", "enforce.auth.schemes": "kerberos"}
     config = load(None, {"dataDir": "/tmp", **settings})
     with pytest.raises(OperatorError, match="kerberos"):
-        required_schemes(config, auth)
+        check_schemes(config, auth.schemes)
 
 
 def test_nothing_is_answered_or_written_after_the_end(front: InOneProcess) -> None:
