@@ -306,6 +306,13 @@ class OwnSettings:
         own=True,
         reloadable=True,
     )
+    acl_trial: tuple[str, ...] = own(
+        "acl.trial",
+        kinds.WORDS,
+        (),
+        "Record the clients that the ACLs in these files of zkd apply would refuse.",
+        reloadable=True,
+    )
     address_connections_rate: float = own(
         "address.connections.rate",
         kinds.REAL,

@@ -9,7 +9,7 @@ Each entry imports only those below it:
 
     process.py           builds the parts, dispatches the messages of the bus, and ticks
     ports/               from the port to a connection: listener, tls, tls_queue, acceptor
-    serving/             drives the parts below: handshake, words, pipeline, commits
+    serving/             drives the parts below: handshake, words, pipeline, commits, trials
     other_frontends.py   waiting for what the server's other front-ends have applied
     reading/             reads, with long_reads, streams, misses (the disk) and clickhouse
     logins/              auth packets and SASL; the renewal and the end of each login

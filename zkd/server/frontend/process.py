@@ -47,6 +47,7 @@ from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.serving.commits import APPLY_S, Commits
 from zkd.server.frontend.serving.handshake import Handshakes
 from zkd.server.frontend.serving.pipeline import Pipeline
+from zkd.server.frontend.serving.trials import Trials
 from zkd.server.frontend.serving.words import Words
 from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
 from zkd.server.frontend.writing.renewals import Renewals
@@ -200,6 +201,9 @@ class FrontEndProcess:
             self.unread, grant_lapsed=self.grant_lapsed,
             act_for=lambda client, user: self.acceptor.act_for(client, user),
         )
+        self.trials = Trials(
+            self.log, self.clients, self.replica, self.pipeline, print, print,
+        )
 
     def _build_sessions(self) -> None:
         """Build the parts that answer queries, four-letter words and handshakes, and `Commits`."""
@@ -265,6 +269,7 @@ class FrontEndProcess:
         self.reporters.configure()
         self.reads.watch_limits.configure(config)
         self.authenticator.require(required_schemes(config))
+        self.trials.configure(config, is_start=self.child.on_reload is None)
 
     def _on_listeners(self) -> None:
         self.tls = self.tls or self._new_tls_port()
@@ -516,6 +521,7 @@ class FrontEndProcess:
         self.unread.tick(self._tick_s)
         keep_alive(self.clients, self.intake, self.unread, now)
         self.authenticator.retry_undecided(now)
+        self.trials.survey()
         if self.tenants.on:
             self.other_frontends.send_tenants(self.tenants.tick(now))
         crowded = self.tls is not None and self.tls.check_crowded(now)

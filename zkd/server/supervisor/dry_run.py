@@ -20,6 +20,7 @@ from zkd.config import Config, Finding, Level, exposures, runtime
 from zkd.config.derived import own_addresses, serves_tls, storage_settings
 from zkd.config.logins import check_schemes
 from zkd.config.tls.contexts import Stores, admin_context, server_context
+from zkd.config.trial_rules import TrialRules
 from zkd.ops.local import data_folders
 from zkd.ops.local.units import STATE
 from zkd.plugins import loader
@@ -63,6 +64,7 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
         (Level.ERROR, "runtime.dir", _runtime_dir),
         (Level.ERROR, "session.key", _session_key),
         (Level.ERROR, "authProvider", _client_logins if with_plugins else lambda _: None),
+        (Level.ERROR, "acl.trial", _trial),
         (Level.ERROR, "ssl", _client_tls),
         (Level.ERROR, "ssl.quorum", _quorum_security),
         (Level.WARNING, "admin", _admin_tls),
@@ -216,6 +218,11 @@ def _client_logins(config: Config) -> None:
         check_schemes(config, auth.schemes)
         if serves_tls(config):
             tls.require_provider(config, auth)
+
+
+def _trial(config: Config) -> None:
+    with _as_server(config):
+        TrialRules(config)
 
 
 def _client_tls(config: Config) -> None:

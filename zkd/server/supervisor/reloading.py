@@ -14,6 +14,7 @@ import json
 import pickle
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
@@ -28,6 +29,7 @@ from zkd.config.reloading import (
     take_texts,
     with_keys_of,
 )
+from zkd.config.trial_rules import TrialRules
 from zkd.plugins import loader
 from zkd.server.supervisor.systemd import Systemd
 from zkd.server.supervisor.workers import Worker, send_to_all
@@ -52,11 +54,12 @@ class ReloadRound:
         now: float,
         schemes: Sequence[str] = (),
     ) -> None:
-        """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large, or
-        if a required scheme is not among `schemes`."""
+        """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large,
+        if a required scheme is not among `schemes`, or if a file on trial is invalid."""
         self.number = number
         self.new = new
         self.changed, self._fixed = reloadable_now(old, new, schemes)
+        self.trials = TrialRules(replace(old, **self.changed.values))
         self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
         self.offered = plugin_keys(new.raw)
         self.refusal: OperatorError | None = None
@@ -127,7 +130,8 @@ class Reloader:
         log: logs.Log,
         publish: Callable[[], None],
     ) -> None:
-        """`publish` makes new settings known to commands, before the reload is reported."""
+        """`publish` makes new settings known to commands, before the reload is reported.
+        Raises OperatorError if a file on trial is invalid."""
         self._publish = publish
         self._config = config
         self._read_again = read_again
@@ -143,6 +147,16 @@ class Reloader:
         self._count = 0
         self._round: ReloadRound | None = None
         """The reload in progress, which waits for the answers of the children's plugins."""
+        self._trials: dict[str, object] = {}
+        self._log_trials(TrialRules(config))
+
+    def _log_trials(self, rules: TrialRules) -> None:
+        before, self._trials = self._trials, rules.by_key()
+        for key in {**before, **self._trials}:
+            if key not in self._trials:
+                self._log.info("trial.ended", key=key)
+            elif self._trials[key] != before.get(key):
+                self._log.info("trial.began", key=key, value=self._config.raw.get(key, ""))
 
     def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
         """Record a child's answer: whether its plugins have accepted their new settings."""
@@ -195,6 +209,7 @@ class Reloader:
         send_to_all(
             self._workers, reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode()
         )
+        self._log_trials(ended.trials)
         self._log.info("reload.done", changed=ended.changed_keys)
         if ended.needs_restart:
             self._log.warning("reload.needs_restart", keys=ended.needs_restart)

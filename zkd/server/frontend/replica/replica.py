@@ -5,7 +5,7 @@ A watch event is queued before the change that it announces can be read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from zkd.base.bus.messages import ConfiguredMessage, Replayed, Txn, decode
@@ -75,6 +75,8 @@ class Replica:
             self._uncached_ops |= {GET_DATA, EXISTS}
         if config.max_get_children_response_cache_size <= 0 or audited:
             self._uncached_ops |= {CHILDREN, CHILDREN2}
+        self.trial: Callable[[ClientConnection, str], None] | None = None
+        """While ACLs are on trial, it gets each event's client, and the znode that decides."""
         self.events = 0
         self.event_bytes = 0
         self._applied = applied
@@ -152,6 +154,8 @@ class Replica:
                     self.events += 1
                     self.event_bytes += len(packet)
                     self._clients.unflushed.add(client)
+                    if self.trial is not None:
+                        self.trial(client, node_path)
 
     def client_stat(self, stat: bytes) -> bytes:
         """Convert a stat from its stored encoding to the Stat that a client sees."""

@@ -114,6 +114,8 @@ class Pipeline:
         self._unread = unread
         self._reply_room: states.ReplyRoom = unread.room
         self._misses = Misses(loop, replica, self._resume_fetched)
+        self.trial: Callable[[ClientConnection, bytes], None] | None = None
+        """While a rule is on trial, it is shown each request from the opcode on (trials.py)."""
 
     # -- from bytes to frames ------------------------------------------------------------------
 
@@ -218,7 +220,7 @@ class Pipeline:
         ready: BytesWriter | None = None
         pending = client.pending
         frame_max = self._frame_max
-        metered = self._tenants.on
+        metered = self._tenants.on or self.trial is not None
         pos = 0
         end = len(data)
         count = slow = last = cached_bytes = 0
@@ -240,7 +242,7 @@ class Pipeline:
                 if client.state != states.OPEN:
                     break
             frame = data[pos + 8 : stop]
-            if metered and not self._tenants.admits(client, frame):
+            if metered and not self._admits(client, frame):
                 beyond_rate = True
                 break
             body: bytes | None = None
@@ -308,6 +310,18 @@ class Pipeline:
             elif client.state == states.HELD:
                 client.buffer = [data[pos:]]
         client.flush()
+
+    def _admits(self, client: ClientConnection, frame: bytes) -> bool:
+        """Return whether a tenant's rate lets a request pass now. If so, show it to a trial."""
+        if self._tenants.on and not self._tenants.admits(client, frame):
+            return False
+        self._show(client, frame)
+        return True
+
+    def _show(self, client: ClientConnection, frame: bytes) -> None:
+        trial = self.trial
+        if trial is not None:
+            trial(client, frame)
 
     def _queue_prepared(
         self, client: ClientConnection, ready: BytesWriter, data: bytes, last: int
@@ -508,8 +522,7 @@ class Pipeline:
             if is_full and not has_turn and self._waits_for_room(client, request):
                 return
             has_turn = False
-            client.remove_deferred(request)
-            self._reads.run(client, request.xid, request.op, request.frame)
+            self._run_waiting(client, request)
             if client.out:
                 replied += len(client.out[-1])
             if replied > (SCARCE_BYTES if is_full else TURN_BYTES) or monotonic() > until:
@@ -522,6 +535,11 @@ class Pipeline:
                 return
             client.stop_draining()
             self.resume(client)
+
+    def _run_waiting(self, client: ClientConnection, read: Deferred) -> None:
+        client.remove_deferred(read)
+        self._show(client, read.frame)  # again, because its znode may have been created since
+        self._reads.run(client, read.xid, read.op, read.frame)
 
     def _waits_for_room(self, client: ClientConnection, read: Deferred) -> bool:
         """Suspend a client's requests if its next reply is large. Return whether it is."""
@@ -553,8 +571,7 @@ class Pipeline:
             if isinstance(request, Running):
                 request.finish()
             else:
-                client.remove_deferred(request)
-                self._reads.run(client, request.xid, request.op, request.frame)
+                self._run_waiting(client, request)
                 client.flush()
 
     def long_read_ended(self, client: ClientConnection, has_held: bool) -> None:
@@ -654,7 +671,7 @@ class Pipeline:
             if client.state != states.OPEN or client.yielded or not backlog.requests:
                 break
             frame = backlog.requests[0][4:]
-            admitted = self._tenants.admits(client, frame)
+            admitted = self._admits(client, frame)
             if not admitted:
                 break
             xid: int = read_i32_be(backlog.pop(), 0)
