@@ -137,7 +137,11 @@ def test_what_needs_a_restart_is_told_and_a_fault_changes_nothing(served: Served
 def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Served) -> None:
     """All of them together; a process that is started afterwards has them, too."""
     (served.folder / "log.yaml").write_text("level: debug\n")
+    (served.folder / "shop.yaml").write_text("znodes: {/shop: {acl: 'world:anyone:r'}}\n")
     special = {
+        "acl.trial": str(served.folder / "shop.yaml"),
+        "enforce.auth.trial": "digest",
+        "enforce.auth.schemes": "ip",
         "log.config": str(served.folder / "log.yaml"),
         "4lw.loopback.networks": "127.0.0.0/8",
         "address.connections.rate": "1000",
@@ -158,6 +162,7 @@ def test_every_reloadable_key_changes_at_once_and_the_server_goes_on(served: Ser
         "throttled_op_wait_time": "7777",
     }
     wanted = [key for key in keys.TABLE if key.reloadable and not is_pending(key)]
+    wanted = [key for key in wanted if key.name != "sessionRequireClientSASLAuth"]  # has no users
     changes = {key.name: special.get(key.name) or another(key) for key in wanted}
     examples = {"tenant.*": "tenant.shop.paths", "acl.default.*": "acl.default.shop.path"}
     lines = {examples.get(name, name): text for name, text in changes.items()}

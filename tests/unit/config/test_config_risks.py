@@ -226,3 +226,9 @@ def test_a_risk_names_only_what_the_allowed_words_show(tmp_path, words, shown):
     [found] = [risk.what for risk in risks.risks(config) if risk.key == "4lw.commands.whitelist"]
     possible = [*words.split(","), "clients", "settings", "paths", "state"]
     assert {word for word in possible if word in found} == set(shown.split())
+
+
+def test_a_trial_is_no_protection() -> None:
+    tried = {"clientPort": "1", "enforce.auth.trial": "sasl", "acl.trial": "shop.yaml"}
+    assert risks.risks(load(None, tried)) == risks.risks(load(None, {"clientPort": "1"}))
+    assert LOGIN_REQUIRED not in plugin_config(load(None, tried))

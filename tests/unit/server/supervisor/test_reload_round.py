@@ -63,3 +63,30 @@ def test_only_the_content_of_the_dynamic_file_can_require_a_restart(tmp_path: Pa
     old = with_file("first", 2888)
     assert ReloadRound(1, old, with_file("same", 2888), [], 0).needs_restart == ()
     assert ReloadRound(1, old, with_file("other", 2889), [], 0).needs_restart == ("server.N",)
+
+
+SASL = {"sessionRequireClientSASLAuth": "true"}
+LDAP = {"enforce.auth.enabled": "true", "enforce.auth.schemes": "ldap"}
+
+
+def of_logins(old: dict[str, str], new: dict[str, str]) -> ReloadRound:
+    return ReloadRound(1, load(None, old), load(None, new), [], 0, ("sasl", "digest"))
+
+
+def test_required_logins_are_reloaded_beside_a_key_that_needs_a_restart() -> None:
+    reload = of_logins(SASL, {"forceSync": "no"})
+    assert (reload.changed_keys, reload.needs_restart) == ((*SASL,), ("forceSync",))
+
+
+def test_required_logins_wait_for_the_port_or_the_plugin_that_replaces_them() -> None:
+    reload = of_logins(SASL, {"ssl.clientAuth": "want", "maxCnxns": "7"})
+    assert (reload.changed_keys, reload.needs_restart) == (("maxCnxns",), ("ssl.clientAuth", *SASL))
+    reload = of_logins({}, LDAP | {"plugin.auth.ldap.url": "ldap://127.0.0.1"})
+    assert reload.changed_keys == ()
+    assert set(reload.needs_restart) >= LDAP.keys()
+
+
+def test_a_scheme_that_the_server_lacks_is_neither_required_nor_tried() -> None:
+    for new in (LDAP, {"enforce.auth.trial": "sasl,ldap"}):
+        with raises("", "ldap", list(new)[-1]):
+            of_logins({}, new)
