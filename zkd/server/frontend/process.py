@@ -201,9 +201,7 @@ class FrontEndProcess:
             self.unread, grant_lapsed=self.grant_lapsed,
             act_for=lambda client, user: self.acceptor.act_for(client, user),
         )
-        self.trials = Trials(
-            self.log, self.clients, self.replica, self.pipeline, print, print,
-        )
+        self.trials = Trials(self.log, self.clients, self.replica, self.pipeline, reporters)
 
     def _build_sessions(self) -> None:
         """Build the parts that answer queries, four-letter words and handshakes, and `Commits`."""

@@ -8,7 +8,7 @@ Without a trial, the pipeline and the replica have no hook.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -22,6 +22,7 @@ from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.logins.client_logins import lacks_login
 from zkd.server.frontend.reading.reads import lookups
 from zkd.server.frontend.replica.replica import Replica
+from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.serving.pipeline import Pipeline
 from zkd.telemetry.logs import Log
 from zkd.tree import multi
@@ -55,15 +56,14 @@ class Trials:
         clients: Clients,
         replica: Replica,
         pipeline: Pipeline,
-        would_refuse: Callable[[ClientConnection, str], None],
-        forget_refusals: Callable[[], None],
+        reporters: Reporters,
     ) -> None:
         self._log = log
         self._clients = clients
         self._replica = replica
         self._pipeline = pipeline
-        self._would_refuse = would_refuse
-        self._forget_refusals = forget_refusals
+        self._would_refuse = reporters.sightings.would_refuse
+        self._forget_refusals = reporters.sightings.forget_refusals
         self._rules = TrialRules()
         self._unsurveyed: dict[ClientConnection, list[str] | None] = {}
         """The clients whose watches are still to be checked, with the remaining paths, if begun."""
