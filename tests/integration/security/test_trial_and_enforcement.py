@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -20,8 +22,9 @@ from tests.harness.words import complete
 from zkd.base.jute.protocol import Err
 from zkd.base.sasl import users
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
-from zkd.ops.local.callers import read_callers
+from zkd.testing.throwaway import ServerFailed
 
+RunZkd = Callable[..., tuple[int, str]]
 PASSWORD = "the password of all"
 REFUSED = Err.SESSION_CLOSED_REQUIRE_SASL_AUTH
 READ = wire.GET_DATA, wire.watched("/")
@@ -85,20 +88,25 @@ def reload_all(ensemble: Ensemble, settings: dict[str, object]) -> None:
         reload(server, OPEN | settings)
 
 
-def named(ensemble: Ensemble) -> dict[int, str]:
-    """The refusal of each caller, by the last number of its address."""
+@pytest.fixture
+def named(ensemble: Ensemble, run_zkd: RunZkd) -> Callable[[int], dict[int, str]]:
+    """Waits for a number of refused callers. Returns the refusals by the end of their addresses."""
+    command = ("sessions", "--callers", "--refused", "--json", "-s", ensemble.servers[1].config)
 
-    def ask() -> list[dict[int, str]]:
-        known = read_callers(ensemble.servers[1].folder / "run")
-        rows = [row for row in known.rows if row.refusal]
-        found = {int(row.address.rpartition(".")[2]): row.refusal for row in rows}
-        return [found] if known.is_complete else []
+    def listed(count: int) -> list[dict[str, str]]:
+        output = run_zkd(*command)[1]
+        known = json.JSONDecoder().raw_decode(output)[0]  # warnings may follow
+        return known["callers"] if known["complete"] and len(known["callers"]) == count else []
 
-    return until(ask)[0]
+    def wait(count: int) -> dict[int, str]:
+        rows = until(lambda: listed(count), why=lambda: run_zkd(*command)[1])
+        return {int(row["address"].rpartition(".")[2]): row["refusal"] for row in rows}
+
+    return wait
 
 
 def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
-    ensemble: Ensemble, connect: Callable[..., wire.Client]
+    ensemble: Ensemble, connect: Callable[..., wire.Client], named: Callable
 ) -> None:
     options = {"mechanism": "DIGEST-MD5", "username": "shop", "password": PASSWORD}
     application = ensemble.client(timeout_s=60, sasl_options=options)
@@ -128,12 +136,12 @@ def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
     def work() -> dict[int, int]:
         codes = {2: idle.call(wire.PING)[0], 3: proper.call(*READ)[0], 4: early(), 5: digest()}
         codes |= {6: cron(6), 7: cron(7, "billing")}
-        assert application.exists("/held")
+        assert application.exists("/")
         return {number: err for number, err in codes.items() if err}
 
     reload_all(ensemble, {"enforce.auth.trial": "sasl"})
     assert work() == {}
-    tried = named(ensemble)
+    tried = named(4)
     reload_all(ensemble, {"enforce.auth.enabled": True, "enforce.auth.schemes": "sasl"})
     assert work() == dict.fromkeys(tried, REFUSED)
     assert tried == dict.fromkeys((2, 4, 5, 6), "login")
@@ -149,7 +157,7 @@ def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
 
 
 def test_the_trial_of_acls_names_those_who_then_get_no_auth(
-    ensemble: Ensemble, connect: Callable[..., wire.Client], tmp_path: Path
+    ensemble: Ensemble, connect: Callable[..., wire.Client], named: Callable, tmp_path: Path
 ) -> None:
     root, paths = connect(10, "root"), ("/shop", "/shop/config")
     for path in paths:
@@ -180,7 +188,7 @@ def test_the_trial_of_acls_names_those_who_then_get_no_auth(
     file.write_text('znodes:\n  /shop: {subtree_acl: "sasl:shop:cdrwa,sasl:billing:r"}\n')
     reload_all(ensemble, {"acl.trial": file})
     assert work() == {}
-    tried = named(ensemble)
+    tried = named(3)
     for path in paths:
         root.ask(
             wire.SET_ACL, wire.set_acl(path, [(31, "sasl", "shop"), (1, "sasl", "billing")], -1)
@@ -191,12 +199,12 @@ def test_the_trial_of_acls_names_those_who_then_get_no_auth(
     file.write_text('znodes:\n  /shop: {subtree_acl: "sasl:shop:cdrwa"}\n')
     reload_all(ensemble, {"acl.trial": file})
     assert work().keys() == tried.keys()
-    assert named(ensemble) == {12: "getData /shop/config"}
+    assert named(1) == {12: "getData /shop/config"}
     reload_all(ensemble, {})
 
 
 def test_a_bad_rule_is_refused_with_its_place(
-    ensemble: Ensemble, run_zkd: Callable[..., tuple[int, str]], tmp_path: Path
+    ensemble: Ensemble, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     server, file = ensemble.servers[1], tmp_path / "bad.yaml"
     file.write_text("znodes:\n  /shop:\n    acls: sasl:shop:r\n")
@@ -206,8 +214,11 @@ def test_a_bad_rule_is_refused_with_its_place(
     assert (status != 0, f"{file}:3" in output) == (True, True)
     unknown = {"enforce.auth.enabled": True, "enforce.auth.schemes": "ldap"}
     assert "ldap" in reload(server, OPEN | unknown, "reload.refused")
-    assert ensemble.client(1).exists("/")
+    with wire.Client(server.port) as client:
+        assert client.call(*READ)[0] == 0
     reload(server, OPEN)
+    with pytest.raises(ServerFailed, match=r"bad\.yaml:3"), Server({"acl.trial": file}):
+        pass
 
 
 def test_the_other_ports_follow_a_reload(users_file: Path) -> None:
@@ -215,6 +226,7 @@ def test_the_other_ports_follow_a_reload(users_file: Path) -> None:
     settings = {
         "sasl.users": users_file,
         "admin.enableServer": True,
+        "console.write": True,
         "admin.serverPort": free_port(),
         "metrics.exporters": "prometheus",
         "metricsProvider.httpHost": "127.0.0.1",
@@ -234,11 +246,22 @@ def test_the_other_ports_follow_a_reload(users_file: Path) -> None:
             return [
                 b"teamname" in metrics.body,
                 "teamname" in complete(server.port, "mntr"),
-                admin.ask(web, "/commands/configuration").status != 401,
+                admin.ask(web, "/commands/environment").status != 401,
             ]
 
         until(lambda: shown() == [True] * 3, why=lambda: str(shown()))
-        reload(server, {"sessionRequireClientSASLAuth": True})
+        with socket.create_connection(("127.0.0.1", web), 60) as slow:
+            body = b'{"data": ""}'
+            slow.sendall(
+                b"POST /api/v1/znode?path=/late HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+                b"Authorization: digest any:body\r\nContent-Type: application/json\r\n"
+                b"Expect: 100-continue\r\nContent-Length: %d\r\n\r\n" % len(body)
+            )
+            assert b" 100 " in slow.recv(4096)  # the gate has admitted the request
+            reload(server, {"sessionRequireClientSASLAuth": True})
+            until(lambda: admin.ask(web, "/commands/environment").status == 401)
+            slow.sendall(body)
+            assert b" 403 " in slow.recv(4096)
         until(lambda: shown() == [False] * 3, why=lambda: str(shown()))
         reload(server, {"sessionRequireClientSASLAuth": False})
         until(lambda: shown() == [True] * 3, why=lambda: str(shown()))

@@ -117,7 +117,7 @@ ACTED_ON_HERE = frozenset(
     standalone_enabled multi_address_enabled four_letter_loopback_whitelist
     four_letter_loopback_networks plugin_settings protocol key_store_type
     metrics_top_public metrics_counter_names four_letter_operators
-    trust_store_type""".split()  # noqa: SIM905
+    trust_store_type enforce_auth_trial acl_trial""".split()  # noqa: SIM905
 )
 """Attributes that `zkd.config` itself turns into what the server reads."""
 
