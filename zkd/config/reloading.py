@@ -7,7 +7,7 @@ server. The others are logged, and wait for a restart.
 from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
@@ -72,8 +72,8 @@ def reloadable_now(
     """Like `differences`, for a server that provides `schemes` (none if that is not known yet).
 
     The required logins also wait for a restart if they depend on another key that does. Otherwise
-    the step from SASL to certificates would open the plain port, or lock out every client.
-    Raises OperatorError for a required scheme that a restart would not provide either.
+    the step from SASL to certificates would open the plain port, or lock out every client. `new`
+    then gets the old values. Raises OperatorError for a scheme that no restart would provide.
     """
     changed, fixed = differences(old, new)
     logins = [name for name in changed.keys if name in _LOGINS]
@@ -87,8 +87,8 @@ def reloadable_now(
     else:
         if not any(name.startswith(_PORTS) for name in fixed):
             return changed, fixed
-    kept = replace(new, **{attribute: getattr(old, attribute) for attribute in _LOGINS.values()})
-    return differences(old, kept)[0], (*fixed, *logins)
+    new.take({attribute: getattr(old, attribute) for attribute in _LOGINS.values()})
+    return differences(old, new)[0], (*fixed, *logins)
 
 
 def take_texts(config: Config, new: Config, names: Container[str]) -> None:

@@ -226,7 +226,8 @@ def test_the_other_ports_follow_a_reload(users_file: Path) -> None:
     settings = {
         "sasl.users": users_file,
         "admin.enableServer": True,
-        "console.write": True,
+        "admin.snapshot.enabled": True,
+        "admin.restore.enabled": True,
         "admin.serverPort": free_port(),
         "metrics.exporters": "prometheus",
         "metricsProvider.httpHost": "127.0.0.1",
@@ -251,17 +252,17 @@ def test_the_other_ports_follow_a_reload(users_file: Path) -> None:
 
         until(lambda: shown() == [True] * 3, why=lambda: str(shown()))
         with socket.create_connection(("127.0.0.1", web), 60) as slow:
-            body = b'{"data": ""}'
+            body = admin.ask(web, "/commands/snapshot", authorization="digest any:body").body
             slow.sendall(
-                b"POST /api/v1/znode?path=/late HTTP/1.1\r\nHost: 127.0.0.1\r\n"
-                b"Authorization: digest any:body\r\nContent-Type: application/json\r\n"
+                b"POST /commands/restore HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+                b"Authorization: digest any:body\r\n"
                 b"Expect: 100-continue\r\nContent-Length: %d\r\n\r\n" % len(body)
             )
             assert b" 100 " in slow.recv(4096)  # the gate has admitted the request
             reload(server, {"sessionRequireClientSASLAuth": True})
             until(lambda: admin.ask(web, "/commands/environment").status == 401)
             slow.sendall(body)
-            assert b" 403 " in slow.recv(4096)
+            assert slow.recv(4096).startswith(b"HTTP/1.1 403 ")
         until(lambda: shown() == [False] * 3, why=lambda: str(shown()))
         reload(server, {"sessionRequireClientSASLAuth": False})
         until(lambda: shown() == [True] * 3, why=lambda: str(shown()))

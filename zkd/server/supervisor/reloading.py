@@ -14,7 +14,6 @@ import json
 import pickle
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
@@ -59,7 +58,7 @@ class ReloadRound:
         self.number = number
         self.new = new
         self.changed, self._fixed = reloadable_now(old, new, schemes)
-        self.trials = TrialRules(replace(old, **self.changed.values))
+        self.trials = TrialRules(new)
         self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
         self.offered = plugin_keys(new.raw)
         self.refusal: OperatorError | None = None
