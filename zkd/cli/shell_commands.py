@@ -302,7 +302,7 @@ def whoami(shell: Surroundings, a: Arguments) -> None:
 @command("why", "operation path [--as scheme:id ...]", "", ("-as",), arguments=2,
          most=WHY_WORDS_MAX, reads=True)  # fmt: skip
 def why(shell: Surroundings, a: Arguments) -> None:
-    """Explain whether the ACLs allow an operation, such as get, set, create or delete; --as: for
+    """Explain whether the server allows an operation, such as get, set, create or delete; --as: for
     other identities. With -s CONFIG, the server's plugins, superusers and default ACLs count."""
     from zkd.ops.client.why import explain, identity_of  # the plugins are slow to import
 

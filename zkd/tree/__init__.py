@@ -5,6 +5,7 @@ A request becomes a transaction:
     operations.py    the checks of each operation; rewrite.py for the writes of a restore
     clickhouse/      ClickHouse Keeper's writes, as ordinary parts of a multi
     room.py          how far the tree may grow on the members' volumes
+    dry_run.py       the same checks without a change, for `why`
     screen.py, default_acls.py    what happens to a request before it reaches the leader
 A transaction changes the tree:
     state.py         `TreeState`: the changes, for prepared and for replayed transactions

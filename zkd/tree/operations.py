@@ -109,7 +109,7 @@ class Refusals:
 class RequestContext:
     """The sender, zxid and time of the request being validated. One object serves all requests."""
 
-    __slots__ = ("changed", "identities", "session", "session_error", "time_ms", "zxid")
+    __slots__ = ("changed", "identities", "is_dry", "session", "session_error", "time_ms", "zxid")
 
     def __init__(self) -> None:
         self.session = 0
@@ -120,6 +120,13 @@ class RequestContext:
         """The error code if the session has expired or moved, otherwise 0."""
         self.changed = False
         """Whether the request has begun to change the tree. A bug after that ends the process."""
+        self.is_dry = False
+
+    def begin_change(self) -> None:
+        """Note that the last check has passed. A dry run ends here, with ClientRefusal(OK)."""
+        if self.is_dry:
+            raise ClientRefusal(Err.OK)
+        self.changed = True
 
 
 Record = tuple[bytes | memoryview, bytes]
@@ -136,8 +143,8 @@ class Operations:
     def __init__(
         self, state: TreeState, settings: TreeSettings, registry: AclRegistry, refusals: Refusals
     ) -> None:
-        self._state = state
-        self._settings = settings
+        self.state = state
+        self.settings = settings
         self.registry = registry
         self.refusals = refusals
         self.acl_limits = acls.NO_LIMITS
@@ -229,7 +236,7 @@ class Operations:
         if not is_open:
             acl = self._fix_up(body[acl_start:acl_end], path, context)
 
-        state = self._state
+        state = self.state
         parent_path = state.parent_path(path)
         parent = state.get(parent_path)
         if parent is None:
@@ -244,7 +251,7 @@ class Operations:
         if path == ROOT or state.nodes.exists_below(parent, parent_path, path):
             raise ClientRefusal(Err.NODE_EXISTS)
         if parent_owner and (
-            kind(parent_owner, self._settings) == NORMAL or parent_owner in state.sessions
+            kind(parent_owner, self.settings) == NORMAL or parent_owner in state.sessions
         ):
             raise ClientRefusal(Err.NO_CHILDREN_FOR_EPHEMERALS)
         data = state.data_in(body, data_start, acl_start) if data_size >= 0 else None
@@ -273,7 +280,7 @@ class Operations:
             self.refuse_as_too_large(op, path, len(head) + len(tail), context.session)
         if not self._in_multi:
             self._check_room(overhead_of(path, acl) + len(path) + acl_start - data_start)
-        context.changed = True
+        context.begin_change()
         state.create(
             path,
             parent_path,
@@ -293,7 +300,7 @@ class Operations:
         if not 0 <= flags <= 6:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         if flags >= 5:
-            if not self._settings.extended_types_enabled:
+            if not self.settings.extended_types_enabled:
                 raise BadForm("TTL znodes require extendedTypesEnabled=true", Err.UNIMPLEMENTED)
             if not 0 < ttl <= MAX_TTL_MS:
                 raise ClientRefusal(Err.BAD_ARGUMENTS)
@@ -326,7 +333,7 @@ class Operations:
             path = raw_path.decode()
         except UnicodeDecodeError:
             raise ClientRefusal(Err.BAD_ARGUMENTS) from None
-        state = self._state
+        state = self.state
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE if is_valid(path) else Err.BAD_ARGUMENTS)
@@ -347,7 +354,7 @@ class Operations:
         if grown > 0 and not self._in_multi:
             self._check_room(grown)
         version = next_version(version)
-        context.changed = True
+        context.begin_change()
         state.set_data(path, node, data, version, context.zxid, context.time_ms, effects)
         return part_of(body, 0, data_end), int_(version)
 
@@ -362,7 +369,7 @@ class Operations:
                 raise Malformed("the path has an invalid length")
             raise BadForm("the path is null")
         path, parent_path = self._deletable(body[4:end])
-        state = self._state
+        state = self.state
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -374,7 +381,7 @@ class Operations:
             raise ClientRefusal(Err.BAD_VERSION)
         if num_children(node.stat) != 0:
             raise ClientRefusal(Err.NOT_EMPTY)
-        context.changed = True
+        context.begin_change()
         state.delete(path, node, parent_path, parent, context.zxid, effects)
         return body[:end], b""
 
@@ -387,18 +394,18 @@ class Operations:
         if context.session:
             raise ClientRefusal(Err.NO_AUTH)
         path, parent_path = self._deletable(body[4 : 4 + size])
-        state = self._state
+        state = self.state
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if num_children(node.stat) != 0:
             raise ClientRefusal(Err.NOT_EMPTY)
-        if kind(owner(node.stat), self._settings) == NORMAL:
+        if kind(owner(node.stat), self.settings) == NORMAL:
             raise ClientRefusal(Err.BAD_VERSION)
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
-        context.changed = True
+        context.begin_change()
         state.delete(path, node, parent_path, parent, context.zxid, effects)
         return body[: 4 + size], b""
 
@@ -415,22 +422,22 @@ class Operations:
         if path is None or not is_valid(path):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         acl = self._fix_up(raw_acl, path, context)
-        node = self._state.get(path)
+        node = self.state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         self.permit(node.acl, Perm.ADMIN, context, path)
         aversion: int = read_i32_be(node.stat, AVERSION)
         if expected != -1 and expected != aversion:
             raise ClientRefusal(Err.BAD_VERSION)
-        if self._state.tenants.owners and acl is not None and len(acl) > len(acls.expand(node.acl)):
+        if self.state.tenants.owners and acl is not None and len(acl) > len(acls.expand(node.acl)):
             self._check_tenant(path, 0, 0, len(acl), context)
         aversion = next_version(aversion)
         head = body[:path_end] + acls.expand(acl)
         if len(head) + 4 > self.record_max:
             self.refuse_as_too_large(op, path, len(head) + 4, context.session)
         self._check_room(acl_bytes(acl) - acl_bytes(node.acl))
-        context.changed = True
-        self._state.set_acl(path, node, acl, aversion, context.zxid, effects)
+        context.begin_change()
+        self.state.set_acl(path, node, acl, aversion, context.zxid, effects)
         return head, int_(aversion)
 
     def _check(self, body: bytes, context: RequestContext) -> Record:
@@ -441,7 +448,7 @@ class Operations:
         self.check_session(context)
         if path is None or not is_valid(path):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        node = self._state.get(path)
+        node = self.state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         self.permit(node.acl, Perm.READ, context, path)
@@ -457,28 +464,28 @@ class Operations:
         reader = Reader(body)
         joining, leaving, members = reader.string(), reader.string(), reader.string()
         version = reader.long()
-        if not self._settings.reconfig_enabled:
+        if not self.settings.reconfig_enabled:
             raise ClientRefusal(Err.RECONFIG_DISABLED)
         self.check_session(context)
         if self.next_configuration is None:
             raise BadForm("a standalone server cannot be reconfigured", Err.UNIMPLEMENTED)
         text = self.next_configuration(joining, leaving, members, version, context.zxid)
-        node = self._state.get(CONFIG)
+        node = self.state.get(CONFIG)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         self.permit(node.acl, Perm.WRITE, context, CONFIG)
         record = string(CONFIG) + int_(len(text)) + text
         if len(record) + 4 > self.record_max:
             self.refuse_as_too_large(op, CONFIG, len(record) + 4, context.session)
-        context.changed = True
-        self._state.set_data(CONFIG, node, text, -1, context.zxid, context.time_ms, effects)
+        context.begin_change()
+        self.state.set_data(CONFIG, node, text, -1, context.zxid, context.time_ms, effects)
         return record, int_(-1)
 
     def _create_session(
         self, body: bytes, context: RequestContext, effects: list[Effect]
     ) -> Record:
-        context.changed = True
-        self._state.create_session(context.session, int_at(body, 0), effects)
+        context.begin_change()
+        self.state.create_session(context.session, int_at(body, 0), effects)
         return body[:4], b""
 
     # ---- parts of the checks
@@ -531,7 +538,7 @@ class Operations:
         return True
 
     def _check_room(self, growth: int) -> None:
-        footprint = self._state.footprint()
+        footprint = self.state.footprint()
         if self.refuses_growth(footprint, footprint + growth):
             raise ClientRefusal(NO_SPACE)
 
@@ -541,7 +548,7 @@ class Operations:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
 
     def _check_quota(self, path: str, count: int, size: int, session: int) -> None:
-        exceeded = self._state.quotas.check(path, count, size)
+        exceeded = self.state.quotas.check(path, count, size)
         if exceeded is not None:
             prefix, limit = exceeded
             hard = limit == "hard"
@@ -552,7 +559,7 @@ class Operations:
     def _check_tenant(
         self, path: str, znodes: int, size: int, metadata: int, context: RequestContext
     ) -> None:
-        refusal = self._state.tenants.refusal(path, znodes, size, metadata, context.identities)
+        refusal = self.state.tenants.refusal(path, znodes, size, metadata, context.identities)
         if refusal is not None:
             self.refusals.tenants.append((context.session, path, refusal))
             raise ClientRefusal(refusal.code)
@@ -561,7 +568,7 @@ class Operations:
         path = raw.decode("utf-8", "replace")
         if "/" not in path or path in SPECIAL or "\0" in path:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        return path, self._state.parent_path(path)
+        return path, self.state.parent_path(path)
 
     def refuse_as_too_large(
         self, op: int, path: str | None, record_bytes: int, session: int

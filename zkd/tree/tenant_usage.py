@@ -16,11 +16,12 @@ from zkd.tree.tenants import Tenant, TenantIdentities
 
 
 class TenantRefusal(NamedTuple):
-    """Why a write was refused: the tenant, its violated setting, and the client's error code."""
+    """Why a write was refused: the tenant's setting, the client's error code, and the value."""
 
     tenant: Tenant
     setting: str
     code: int
+    limit: int | str
 
 
 class TenantUsage:
@@ -105,11 +106,11 @@ class TenantUsage:
                 if own is owner or not own.confines:
                     continue
                 if size or not any(subtree.startswith(path + "/") for subtree in own.paths):
-                    return TenantRefusal(own, "paths", Err.NO_AUTH)
+                    return TenantRefusal(own, "paths", Err.NO_AUTH, ",".join(own.paths))
                 if 0 < own.metadata_bytes < metadata:  # of an empty znode above its subtree
-                    return TenantRefusal(own, "metadata", Err.QUOTA_EXCEEDED)
+                    return TenantRefusal(own, "metadata", Err.QUOTA_EXCEEDED, own.metadata_bytes)
         if owner is not None and metadata and 0 < owner.metadata_bytes < metadata:
-            return TenantRefusal(owner, "metadata", Err.QUOTA_EXCEEDED)
+            return TenantRefusal(owner, "metadata", Err.QUOTA_EXCEEDED, owner.metadata_bytes)
         if owner is None or not (owner.znodes or owner.data_bytes):
             return None
         used = self.usage(owner)
@@ -117,7 +118,7 @@ class TenantUsage:
             return None
         used_znodes, used_size = used
         if znodes > 0 and 0 < owner.znodes < used_znodes + znodes:
-            return TenantRefusal(owner, "znodes", Err.QUOTA_EXCEEDED)
+            return TenantRefusal(owner, "znodes", Err.QUOTA_EXCEEDED, owner.znodes)
         if size > 0 and 0 < owner.data_bytes < used_size + size:
-            return TenantRefusal(owner, "bytes", Err.QUOTA_EXCEEDED)
+            return TenantRefusal(owner, "bytes", Err.QUOTA_EXCEEDED, owner.data_bytes)
         return None

@@ -201,6 +201,7 @@ class LearnerSync:
     """Answer the sync of the learner at `conn`. All requests before it have been proposed."""
 
     conn: int
+    note: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -395,6 +395,8 @@ class Synced:
 
     tag: int
     zxid: int
+    note: bytes | None = None
+    """The `note` of the leader's `LearnerSync`, which Zab does not read."""
 
 
 @dataclass(frozen=True, slots=True)

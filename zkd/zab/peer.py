@@ -270,7 +270,7 @@ class QuorumPeer:
         if isinstance(event, i.Sync):
             leader.sync(None, event.tag)
         elif isinstance(event, i.LearnerSync):
-            leader.sync(event.conn, Op.SYNC)
+            leader.sync(event.conn, Op.SYNC, event.note)
         elif isinstance(event, i.ReportSessions):
             leader.report(None, event.tag)
         elif isinstance(event, i.RevalidateAnswer):

@@ -150,7 +150,7 @@ def test_backups_go_from_the_commands_to_a_result(
     tab: Tab, server: testing.Server, tmp_path: Path
 ) -> None:
     tab.open("backups")
-    tab.shows("No backup is set up", "zkd backup /etc/zkd/zoo.cfg")
+    tab.shows("No backup is set up", "zkd backup -s /etc/zkd/zoo.cfg", "systemctl restart zkd")
     assert zkd("snapshot", "--data", server.data_dir) == 0
     put = f"cat > {tmp_path}/unmounted/{{name}}"
     assert zkd("backup", "--data", server.data_dir, "--put", put) != 0
@@ -158,6 +158,7 @@ def test_backups_go_from_the_commands_to_a_result(
     until(lambda: api.get("/backups")["members"][0]["backup"])
     tab.page.reload()
     tab.shows("The last backup of this server failed", "no success yet", "1 file")
+    expect(row(tab, "Backups", "This server")).to_contain_text(re.compile(r"Failed \d.* ago"))
     assert "unmounted" not in tab.page.content()
     expect(tab.main).not_to_contain_text("`")
     (own,) = api.user("digest ops:secret").get("/backups")["members"]

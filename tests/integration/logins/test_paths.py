@@ -250,18 +250,27 @@ def really(port: int, login: str, operation: str, path: str) -> str:
 
 
 def check_why(
-    run_zkd: RunZkd, server: object, port: int, acl: list[ACL], path: str, login: str, *ids: str
+    run_zkd: RunZkd, server: object, port: int, case: tuple, *, decides: bool = True
 ) -> None:
+    """`decides`: whether the server has dry runs. It has none for the identities of a plugin."""
+    acl, path, login, *ids = case
     with connected(port, *AS_ROOT) as root:
         root.create(path.rpartition("/")[0], acl=[*acl, ROOT])
         root.create(path, acl=[*acl, ROOT])
-    for operation in ("get", "getAcl", "set", "setAcl", "create", "delete"):
+    for operation in ("get", "getAcl", "set", "setAcl", "delete", "create"):
         verdict = really(port, login, operation, path)
+        is_write = operation not in ("get", "getAcl")
+        unchecked = "unknown" if is_write and verdict == "allowed" else verdict
+        if operation == "create":
+            with connected(port, *AS_ROOT) as root:
+                root.delete(path)
         others = why(run_zkd, server, "digest:root:pw", operation, path, "--as", *ids)
-        assert others["verdict"] == verdict, others
+        assert others["verdict"] == (verdict if decides and case in BUILT_IN else unchecked), others
         own = why(run_zkd, server, login, operation, path)
         is_hidden = "may not read the ACL" in own["reason"]
-        assert own["verdict"] == ("unknown" if is_hidden else verdict), own
+        assert own["verdict"] == (verdict if decides else "unknown" if is_hidden else unchecked), (
+            own
+        )
 
 
 ANN = make_digest_acl("ann", "pw", read=True, write=True)
@@ -289,7 +298,7 @@ def test_why_agrees_with_the_server(
     server: testing.Server, run_zkd: RunZkd, tmp_path: Path, case: tuple
 ) -> None:
     named = config_of(server, tmp_path) if case in OF_PLUGIN else server.hosts
-    check_why(run_zkd, named, server.port, *case)
+    check_why(run_zkd, named, server.port, case)
 
 
 def test_why_says_what_it_cannot_know(
@@ -307,9 +316,9 @@ def test_why_says_what_it_cannot_know(
     config = config_of(server, tmp_path, superUser="boss")
     words = ("set", "/doubt", "--as", "sasl:boss", "--as", "ip:10.0.0.1")
     assert "superuser" in why(run_zkd, config, login, *words)["reason"]
-    notes = why(run_zkd, config, login, "create", "/own", "--as", "ip:10.0.0.1")["notes"]
-    assert "auth::cdrwa" in notes[0]
-    assert "InvalidACL" in notes[1]
+    found = why(run_zkd, config, login, "create", "/own", "--as", "ip:10.0.0.1")
+    assert (found["verdict"], "needs a login" in found["reason"]) == ("refused", True)
+    assert "auth::cdrwa" in found["notes"][-1]
     status, text = run_zkd("shell", "-s", config, "why", "get", "/", "--as", "digest:ann:hunter2")
     assert (status, "hunter2" in text) == (1, False)
     root.create("/keyed", acl=[ACL(31, Id("home", "cy=hunter2")), ROOT])
@@ -327,7 +336,7 @@ def test_defaults_and_why_with_apache_zookeeper(run_zkd: RunZkd) -> None:
         with connected(follower, *AS_ROOT) as root, connected(follower) as anonymous:
             check_defaults(root, anonymous, follower)
         for case in BUILT_IN:
-            check_why(run_zkd, f"127.0.0.1:{leader}", leader, *case)
+            check_why(run_zkd, f"127.0.0.1:{leader}", leader, case, decides=False)
 
 
 @pytest.mark.zookeeper(ON)

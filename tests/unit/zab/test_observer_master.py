@@ -116,6 +116,16 @@ def test_requests_and_answers_pass_through_in_order() -> None:
     assert hand.packets(1, answer) == [o.Revalidated(9, True)], "asked by nobody else"
 
 
+def test_the_leaders_note_reaches_whoever_has_sent_the_sync() -> None:
+    hand = following()
+    observed(hand)
+    hand.packets(2, (Kind.REQUEST, -1, request(9, 2, Op.SYNC, b"/"), None))
+    hand.feed(i.Sync(7))
+    passed, own = (Kind.SYNC, 0, b"passed", None), (Kind.SYNC, 0, b"own", None)
+    wanted = [o.SendPackets(2, (passed,)), o.Synced(7, z("1:2"), b"own")]
+    assert hand.packets(1, passed, own) == wanted
+
+
 def test_a_sync_is_answered_between_the_commits_that_surround_it() -> None:
     """The disk finishes both transactions at once."""
     hand = following()

@@ -88,6 +88,19 @@ def test_a_follower_without_a_side_connection_sees_a_ping_before_its_answer():
     assert sent(leader.packets(1, (Kind.PING, NEW, b"", None)), 1) == [SYNC]
 
 
+@pytest.mark.parametrize("without_side", [set(), {1}])
+def test_each_answer_has_the_note_of_its_sync(without_side):
+    leader, notes = leading(without_side=without_side), [b"first", None, b"third"]
+    outputs = [one for note in notes for one in leader.feed(i.LearnerSync(1, note))]
+    for _ in without_side:
+        outputs += leader.packets(1, (Kind.PING, NEW, b"", None))
+        outputs += leader.packets(1, (Kind.PING, NEW, b"", None))
+    packets = [
+        packet for one in outputs if isinstance(one, o.SendPackets) for packet in one.packets
+    ]
+    assert [data for kind, _, data, _ in packets if kind == Kind.SYNC] == notes
+
+
 def test_a_vouched_sync_causes_no_other_packet():
     assert leading().feed(i.LearnerSync(1)) == [o.SendPackets(1, ((*SYNC, None, None),))]
 

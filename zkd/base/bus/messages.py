@@ -65,7 +65,7 @@ GONE: Final = -22
 
 # Kinds in ANSWERS.
 SYNCED: Final = 1
-"""The answer to sync: the front-end may reply once it has applied the answer's zxid."""
+"""The answer to sync, sent once its zxid is applied; payload = None, or a decision for `why`."""
 ATTACHED: Final = 2
 """The answer that gives a connection its new or resumed session; payload = (session, timeout_ms,
 password). For a global session in an ensemble, the timeout stored in the tree is a fourth item."""

@@ -9,6 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
+WHY: Final = b"zkd.why"
+"""Marks the question for a dry run, which follows the path of a sync (zkd/tree/dry_run.py)."""
+
 
 class Op:
     """Operation codes, of requests and of transactions. Each has a row in names.py."""

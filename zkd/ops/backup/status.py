@@ -48,6 +48,8 @@ class BackupStatus:
     """The number of failed attempts since the last successful one."""
     removal_error: str = ""
     """Why the last successful backup could not remove old files."""
+    failed_s: float = 0.0
+    """The time of the last attempt if it has failed. Older releases did not record it."""
 
 
 def read(data_dir: Path, name: str) -> BackupStatus | None:
@@ -66,6 +68,7 @@ def read(data_dir: Path, name: str) -> BackupStatus | None:
             *metrics,
             int(fields.get("failures", 0)),
             str(fields.get("removal_error", "")),
+            _finite(fields.get("failed_s", 0)),
         )
     except (OSError, *BAD_JSON):
         return None
@@ -98,7 +101,7 @@ def record_success(
 def record_failure(data_dir: Path, name: str, error: str) -> None:
     """Record a failed attempt; the time of the last good one stays."""
     before = read(data_dir, name) or BackupStatus(time.time())
-    status = replace(before, error=error, failures=before.failures + 1)
+    status = replace(before, error=error, failures=before.failures + 1, failed_s=time.time())
     _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
 
 

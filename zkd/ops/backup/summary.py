@@ -31,6 +31,7 @@ def _attempts(status: BackupStatus | None, *, is_backup: bool) -> dict[str, Any]
     fields: dict[str, Any] = {
         "good_ms": None if status.good_s is None else int(status.good_s * 1000),
         "failed": bool(status.error),
+        "failed_ms": int(status.failed_s * 1000) or None,
         "error": status.error or None,
     }
     if is_backup:

@@ -1,8 +1,8 @@
-"""Explains whether an ACL allows a request, for the shell's `why` and for the console. Pure.
+"""Explains whether a request is allowed, for the shell's `why` and for the console. Pure.
 
 An explanation uses only the `Evidence` that its caller has gathered, and it contains no hash.
-Entries are matched by the server's own code. Where that needs a plugin or a hash that is not at
-hand, the verdict is "unknown".
+The verdict is the server's; the ACL is read here to name the entry. Without the server's decision,
+a write is never "allowed", and an entry that needs an absent plugin or hash makes it "unknown".
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from zkd.base.jute.protocol import Perm, letters
+from zkd.base.jute.protocol import Err, Perm, letters
 from zkd.config import Config
 from zkd.config.default_acls import PREFIX
 from zkd.plugins.auth import AuthRegistry
@@ -20,11 +20,14 @@ from zkd.plugins.logins import super_identities
 from zkd.tree import acl as acls
 from zkd.tree.acl import SUPER, UNDECIDED, Identity
 from zkd.tree.default_acls import DefaultAcls
+from zkd.tree.dry_run import BUILT_IN
 from zkd.tree.errors import Undecided
 from zkd.tree.paths import parent_and_name
 
 Entry = tuple[int, str, str]
 Verdict = Literal["allowed", "refused", "unknown"]
+Decision = tuple[int, str] | None
+"""The server's error code for a request, with the reason unless that is the ACL."""
 
 OPERATIONS: Final = {
     **dict.fromkeys(("get", "getData", "ls", "getChildren", "stat", "exists"), Perm.READ),
@@ -41,9 +44,9 @@ _NAMES: Final = {
     Perm.ADMIN: "ADMIN",
 }  # fmt: skip
 EXISTS: Final = ("stat", "exists")
-BUILT_IN: Final = ("digest", "ip", "sasl", "x509")
 _ANYONE: Final = ("world", "anyone")
 _NAME_CONFIG: Final = "specify the server's CONFIG with -s"
+_UNCHECKED: Final = "the server has not decided the request, so tenants and limits are not checked"
 
 
 @dataclass(slots=True)
@@ -83,8 +86,7 @@ class Evidence:
     """The deciding ACL as getACL shows it to the asker; None if getACL is refused."""
     registry: AuthRegistry
     config: Config | None
-    ruling: tuple[Verdict, str] | None = None
-    """The server's own verdict with its reason. It overrides the verdict by the ACL."""
+    decision: Decision = None
     renamed: Collection[str] = ()
     """The schemes for which `identities` may have something other than the ID."""
     shows_defaults: bool = True
@@ -106,6 +108,16 @@ def deciding_path(operation: str, path: str) -> str:
     """The znode whose ACL decides an operation."""
     of_parent = OPERATIONS[operation] in (Perm.CREATE, Perm.DELETE)
     return parent_and_name(path)[0] if of_parent else path
+
+
+def has_super(identities: Sequence[Identity], config: Config | None) -> bool:
+    """Whether one of the identities is the superuser's, or would become it at a login."""
+    raw = config.raw if config else {}
+    named = {one for one in super_identities(raw).values() if one[0] not in BUILT_IN}
+    named |= {("sasl", raw[key]) for key in raw if key.partition(".")[0] == "superUser"}
+    named.add(("digest", raw.get("DigestAuthenticationProvider.superDigest", "")))
+    named.add(("x509", raw.get("X509AuthenticationProvider.superUser", "")))
+    return any(scheme == SUPER or (id_ and (scheme, id_) in named) for scheme, id_ in identities)
 
 
 def explanation(operation: str, path: str, evidence: Evidence) -> Explanation:
@@ -141,7 +153,7 @@ class _Inquiry:
         answer, entries = self.answer, self.evidence.entries
         if self.config and self.config.skip_acl:
             self._decide("allowed", "skipACL is set, so the server checks no ACL")
-        elif any(map(self._is_super, self.identities)):
+        elif has_super(self.identities, None if self.is_own else self.config):
             self._decide("allowed", "the superuser is exempt from ACLs")
         elif entries is not None:
             self._judge(entries)
@@ -150,13 +162,19 @@ class _Inquiry:
         else:
             reason = f"this session may not read the ACL of {answer.acl_of}"
             self._decide("unknown", f"{reason}; log in with READ or ADMIN, and use --as")
-        if self.evidence.ruling is not None:
-            self._overrule(*self.evidence.ruling)
-        elif answer.verdict == "refused" and entries is not None and self.config is None:
+        decision = self.evidence.decision
+        may_be_exempt = self.config is None and (decision is None or not self.is_own)
+        if answer.verdict == "refused" and entries is not None and may_be_exempt:
             answer.notes.append(
                 "skipACL, letAnySaslUserDoX or a superuser setting could still allow it; "
                 f"to check them, {_NAME_CONFIG}"
             )
+        if decision is not None:
+            self._overrule(*decision)
+        elif answer.verdict == "allowed" and not self.perm & Perm.READ:
+            self._decide("unknown", f"{answer.reason}, but {_UNCHECKED}")
+        if answer.operation == "watch":
+            answer.notes.append("the limits on the number of watches are not checked")
         if answer.operation in EXISTS and answer.verdict == "refused" and not self.is_own:
             answer.notes.append("Apache ZooKeeper 3.8.0 checks no ACL for exists")
         if answer.operation in ("create", "setAcl") and self.evidence.shows_defaults:
@@ -166,29 +184,16 @@ class _Inquiry:
     def _decide(self, verdict: Verdict, reason: str) -> None:
         self.answer.verdict, self.answer.reason = verdict, reason
 
-    def _is_super(self, identity: Identity) -> bool:
-        scheme, id_ = identity
-        if scheme == SUPER or self.is_own or self.config is None:
-            return scheme == SUPER
-        if scheme not in BUILT_IN and identity in super_identities(self.config.raw).values():
-            return True
-        keys = {
-            "digest": "DigestAuthenticationProvider.superDigest",
-            "x509": "X509AuthenticationProvider.superUser",
-        }
-        if scheme == "sasl":
-            raw = self.config.raw
-            return any(raw[key] == id_ for key in raw if key.partition(".")[0] == "superUser")
-        return self.config.raw.get(keys.get(scheme, "")) == id_
-
     def _judge(self, entries: Sequence[Entry]) -> None:
         answer, doubts = self.answer, []
         if not entries:
             self._decide("allowed", "an empty ACL allows everything")
             return
-        for entry, identity, match in self._candidates(entries, self.perm):
+        candidates = list(self._candidates(entries))
+        is_proved = self.evidence.decision == (Err.OK, "") and len(candidates) == 1
+        for entry, identity, match in candidates:
             shown = f"{self._shown(*entry[1:])}:{letters(entry[0])}"
-            if isinstance(match, str) and not self._is_proved(entries, entry, identity):
+            if isinstance(match, str) and not (is_proved and _is_masked(entry)):
                 doubts.append(f"the entry {shown} may match {self._shown(*identity)}: {match}")
                 continue
             answer.entry, answer.identity = shown, self._shown(*identity)
@@ -222,21 +227,19 @@ class _Inquiry:
         ):
             answer.notes.append("a client's address and groups count only if --as lists them")
 
-    def _candidates(
-        self, entries: Sequence[Entry], perm: int
-    ) -> Iterator[tuple[Entry, Identity, Literal[True] | str]]:
+    def _candidates(self, entries: Sequence[Entry]) -> Iterator[tuple[Entry, Identity, bool | str]]:
         """Yield each ACL entry and identity that may grant one of the permissions. The third item
         is True for a certain match, and otherwise the reason for doubt."""
         lacks_admin = self.is_own and any(map(_is_masked, entries))
         for entry in entries:
-            if not entry[0] & perm:
+            if not entry[0] & self.perm:
                 continue
             if entry[1:] == _ANYONE:
                 yield entry, _ANYONE, True
             if lacks_admin and entry[0] & Perm.ADMIN and entry[1] in BUILT_IN:
                 continue
-            for identity in self._possible(entry, perm):
-                if match := self._match(entry, identity, perm):
+            for identity in self._possible(entry, self.perm):
+                if match := self._match(entry, identity, self.perm):
                     yield entry, identity, match
 
     def _possible(self, entry: Entry, perm: int) -> Sequence[Identity]:
@@ -249,13 +252,6 @@ class _Inquiry:
             if not acls.check(acls.encode([entry]), perm, own, self.registry, self.path):
                 return ()
         return own
-
-    def _is_proved(self, entries: Sequence[Entry], entry: Entry, identity: Identity) -> bool:
-        """Whether a masked entry must match the session, because nothing else explains why the
-        session could read the ACL."""
-        if not self.is_own or not _is_masked(entry):
-            return False
-        return [match[:2] for match in self._candidates(entries, Perm.READ)] == [(entry, identity)]
 
     def _match(self, entry: Entry, identity: Identity, perm: int) -> bool | str:
         """Whether an entry matches an identity of its scheme, or why that is not known."""
@@ -284,16 +280,17 @@ class _Inquiry:
         except Undecided:
             return f"the plugin of the scheme {scheme} has timed out"
 
-    def _overrule(self, verdict: Verdict, reason: str) -> None:
+    def _overrule(self, code: int, reason: str) -> None:
         answer = self.answer
-        if verdict == answer.verdict:
+        verdict: Verdict = "allowed" if code == Err.OK else "refused"
+        if verdict == answer.verdict and not reason:
             return
         if self.evidence.entries is not None or answer.verdict != "unknown":
             answer.notes.insert(0, f"by the ACL alone it is {answer.verdict}: {answer.reason}")
         else:
             answer.notes.insert(0, f"this session may not read the ACL of {answer.acl_of}")
         answer.entry = answer.identity = None
-        self._decide(verdict, reason)
+        self._decide(verdict, reason or f"the server's own check has {verdict} these identities")
 
     def _default_acl(self) -> Iterator[str]:
         if self.config is None:
@@ -302,11 +299,6 @@ class _Inquiry:
             entries = acls.parse(default.acl)
             shown = ",".join(f"{self._shown(s or '', i or '')}:{letters(p)}" for p, s, i in entries)
             yield f"{PREFIX}{default.name}.acl replaces the open ACL with {shown}"
-            if any(entry[1] == "auth" for entry in entries) and not any(
-                self.registry.is_authenticated(scheme) and not self.registry.is_group(scheme, id_)
-                for scheme, id_ in self.identities
-            ):
-                yield "auth: needs a login, so a request with the open ACL fails with InvalidACL"
 
 
 def _is_masked(entry: Entry) -> bool:

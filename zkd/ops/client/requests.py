@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import Reader, boolean, buffer, int_, string
 from zkd.base.jute.messages import join_multi
-from zkd.base.jute.protocol import CreateMode, Op
+from zkd.base.jute.protocol import WHY, CreateMode, Op
 
 HEADER_BYTES: Final = 8
 """The size of a request's xid and opcode."""
@@ -58,8 +58,11 @@ def response(op: int, reader: Reader) -> Any:
     """Read the record of a successful reply; None if it has no content. Raises Malformed.
 
     A multi or multiRead gives a list with a result for each part. If a part has failed, the result
-    is its error code.
+    is its error code. A sync gives the decision of `dry_run`, if the reply has one.
     """
+    if op == Op.SYNC:
+        reader.string()
+        return (reader.int_(), reader.string() or "") if reader.pos < len(reader.buf) else None
     if op not in (Op.MULTI, Op.MULTI_READ):
         return _RESPONSES[op].decode(reader) if op in _RESPONSES else None
     results = []
@@ -103,6 +106,12 @@ def set_data(path: str, data: bytes | None, version: int) -> WireRequest:
 def about(op: int, path: str) -> WireRequest:
     """Build a request that consists of a path, such as getACL or sync."""
     return WireRequest(op, string(path))
+
+
+def dry_run(path: str, perm: int, others: Sequence[tuple[str, str]] = ()) -> WireRequest:
+    """Build a sync that asks about the request that needs `perm`, by `others` or by its sender."""
+    named = int_(len(others)) + b"".join(string(scheme) + string(id_) for scheme, id_ in others)
+    return WireRequest(Op.SYNC, string(path) + buffer(WHY) + int_(perm) + named)
 
 
 def set_acl(path: str, acl: Sequence[rec.ACL], version: int) -> WireRequest:

@@ -1,7 +1,7 @@
 """Gathers the evidence for the shell's `why`, which explanation.py judges.
 
-The evidence is only what the caller can get: the ACL as getACL shows it, whoAmI, and the server's
-CONFIG if the caller has named it. No write is sent.
+The evidence is only what the caller can get: the server's decision, the ACL as getACL shows it,
+whoAmI, and the server's CONFIG if the caller has named it. No write is sent.
 """
 
 from __future__ import annotations
@@ -9,21 +9,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from importlib.metadata import entry_points
+from typing import cast
 
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.config import Config
 from zkd.config.roles import DIGEST_ID
 from zkd.ops.client import requests
 from zkd.ops.client.explanation import (
-    BUILT_IN,
     EXISTS,
     OPERATIONS,
+    Decision,
     Entry,
     Evidence,
     Explanation,
-    Verdict,
     deciding_path,
     explanation,
+    has_super,
     operation_named,
 )
 from zkd.ops.client.session import Client, ignoring
@@ -33,6 +34,7 @@ from zkd.plugins.api import ENTRY_POINT_GROUP, Origin
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.configuration import plugin_config
 from zkd.tree.acl import SUPER, Identity
+from zkd.tree.dry_run import BUILT_IN
 
 
 def identity_of(text: str) -> Identity:
@@ -52,6 +54,7 @@ def explain(
     name, path = operation_named(operation), client.full(path)
     if name is None:
         raise NotSent(f"why knows these operations: {', '.join(OPERATIONS)}")
+    exempt = [(SUPER, "")] if has_super(others, config) else []
     points = entry_points(group=ENTRY_POINT_GROUP)
     usable = [point for point in points if config or loader.source_of(point).shipped]
     raw = plugin_config(config, ("auth",)) if config else {}
@@ -68,7 +71,7 @@ def explain(
             _entries(client, deciding_path(name, path)),
             registry,
             config,
-            None if others else _try_read(client, name, path),
+            _decision(client, name, path, [*others, *exempt]),
             renamed.difference(BUILT_IN),
         )
         return explanation(name, path, evidence)
@@ -95,16 +98,15 @@ def _entries(client: Client, path: str) -> list[Entry] | None:
     return None
 
 
-def _try_read(client: Client, operation: str, path: str) -> tuple[Verdict, str] | None:
-    """Let the server decide a read of this session, which changes nothing. None for a write."""
-    if not OPERATIONS[operation] & Perm.READ:
+def _decision(client: Client, operation: str, path: str, others: Sequence[Identity]) -> Decision:
+    """Ask for a dry run. A read of this session is simply sent, so that every server decides it."""
+    perm = OPERATIONS[operation]
+    if others or not perm & Perm.READ:
+        with ignoring(Err.NOT_READONLY, Err.CONNECTION_LOSS):  # the server has no leader
+            return cast("Decision", client.call(requests.dry_run(path, perm, others), path))
         return None
-    if OPERATIONS[operation] & Perm.ADMIN:
-        request = requests.about(Op.GET_ACL, path)
-    else:
-        request = requests.read(Op.EXISTS if operation in EXISTS else Op.GET_DATA, path)
-    verdict: Verdict = "refused"
+    read = requests.read(Op.EXISTS if operation in EXISTS else Op.GET_DATA, path)
     with ignoring(Err.NO_AUTH):
-        client.call(request, path)
-        verdict = "allowed"
-    return verdict, f"the server has just {verdict} such a read"
+        client.call(requests.about(Op.GET_ACL, path) if perm & Perm.ADMIN else read, path)
+        return Err.OK, ""
+    return Err.NO_AUTH, ""

@@ -137,7 +137,9 @@ LOAD: Final = {
 }  # fmt: skip
 """The fields of "facts" that the console's overview lists unchanged."""
 _TENANT: Final = {field.name: OrNull(_number) for field in fields(TenantRow)} | {"tenant": _text}
-_ATTEMPTS: Final = {"good_ms": OrNull(_whole), "failed": _flag, "error": OrNull(_text)}
+_ATTEMPTS: Final = {
+    "good_ms": OrNull(_whole), "failed": _flag, "failed_ms": Added(_whole), "error": OrNull(_text),
+}  # fmt: skip
 _BACKUPS: Final = {
     "time_ms": _time,
     "destination": OrNull(_text),

@@ -103,7 +103,8 @@ class Standalone(Primary):
                 link.answers.append((number, xid, 0, messages.MOVED, "the server cannot write"))
 
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
-        link.answers.append((conn.number, xid, self.validator.zxid, messages.SYNCED, None))
+        decision = self.validator.decide(payload, conn.session, conn.identities)
+        link.answers.append((conn.number, xid, self.validator.zxid, messages.SYNCED, decision))
 
     def submit(self) -> None:
         """Send the queued answers, and then the prepared batch to storage and to all front-ends. A

@@ -80,18 +80,13 @@ class PeerTenants:
     def refused(self, session: int, path: str, refusal: TenantRefusal) -> None:
         """Log and count a write that was refused because of a tenant's limit."""
         tenant = refusal.tenant
-        limits = {
-            "znodes": tenant.znodes,
-            "bytes": tenant.data_bytes,
-            "metadata": tenant.metadata_bytes,
-        }
         self._refused.add(tenant.name)
         self._log.warning(
             "tenant.refused",
             per=tenant.name,
             tenant=tenant.name,
             key=tenant.key(refusal.setting),
-            limit=limits.get(refusal.setting, ",".join(tenant.paths)),
+            limit=refusal.limit,
             path=path,
             session=hexadecimal(session),
         )

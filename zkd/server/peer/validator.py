@@ -14,8 +14,9 @@ from typing import Any, Final
 
 from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS, Txn
 from zkd.base.bus.txns import BODY, ERR, ZXID
+from zkd.base.defects import DEFECTS
 from zkd.base.jute import txn as jute
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.protocol import WHY, Op
 from zkd.base.units import hexadecimal
 from zkd.config import Config
 from zkd.config.derived import tree_settings
@@ -28,8 +29,10 @@ from zkd.storage.treefile.prefetch import Prefetcher
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.malformed import MalformedRequests
+from zkd.tree import dry_run
 from zkd.tree.acl import AclLimits
 from zkd.tree.containers import ContainerManager, ContainerSettings, WallClock
+from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
 
@@ -233,6 +236,16 @@ class Validator:
         txn = (self.zxid, launch, number, xid, err, body, effects, results)
         self.batch.append(txn)
         return txn
+
+    def decide(self, sync: bytes, session: int, identities: Any) -> bytes | None:
+        """Return the decision on the question of `why` in a sync; None for an ordinary sync."""
+        try:
+            if WHY in sync:
+                defaults = DefaultAcls(self._config.default_acls)
+                return dry_run.decide(sync, identities, self.preparer.operations, defaults)
+        except DEFECTS as defect:
+            self._log_defect(defect, Op.SYNC, session)
+        return None
 
     def delete_containers(self, now: float) -> None:
         """Prepare the deletion of empty containers and expired TTL nodes."""

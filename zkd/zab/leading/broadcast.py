@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from zkd.base.jute.quorum import Kind, Packet
+from zkd.base.jute.quorum import Kind
 from zkd.zab.electing.votes import Vote
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory
@@ -38,7 +38,6 @@ from zkd.zab.zxid import COUNTER_MAX, epoch_of, start_of, text
 
 CUT_OFF_TIMEOUTS: Final = 2
 """A leader steps down if a quorum of followers is silent for this many heartbeat timeouts."""
-SYNC_ANSWER: Final[Packet] = (Kind.SYNC, 0, None, None)
 
 
 class AwaitingQuorum:
@@ -192,7 +191,7 @@ class Broadcast:
                 if first <= awaited:
                     out.append(SendCommits([handler.conn], first, awaited))
                     first = awaited + 1
-                handler.send(SYNC_ANSWER)
+                handler.send((Kind.SYNC, 0, handler.sync_notes.popleft(), None))
             if first <= last:
                 conns_from.setdefault(first, []).append(handler.conn)
         for first, conns in conns_from.items():
@@ -270,10 +269,12 @@ class Broadcast:
 
     # ---- syncs and reports
 
-    def sync(self, conn: int | None, tag: int) -> None:
+    def sync(self, conn: int | None, tag: int, note: bytes | None = None) -> None:
         """Answer a client's sync() once all present proposals are committed and a quorum has shown
         that it still follows. `conn`: the forwarding learner; None for this server's client."""
         handler = None if conn is None else self._learners.handlers[conn]
+        if handler is not None:
+            handler.sync_notes.append(note)
         if handler is not None and self._vouches(handler):
             handler.syncs.append(self.proposed)
             self._send_missing_commits([handler], self._last_commit_sent(handler))
@@ -343,7 +344,8 @@ class Broadcast:
                 break  # later syncs wait for at least as much
             syncs.popleft()
             if sync.conn is not None:
-                self._learners.send(sync.conn, SYNC_ANSWER)
+                if (handler := self._learners.handlers.get(sync.conn)) is not None:
+                    handler.send((Kind.SYNC, 0, handler.sync_notes.popleft(), None))
             elif sync.zxid <= delivered:
                 self._state.out.append(Synced(sync.tag, sync.zxid))
             else:

@@ -558,12 +558,12 @@ class Leader:
             self.appointed = successor
             self._end(f"server {successor.leader} is the leader in the new configuration")
 
-    def sync(self, conn: int | None, tag: int) -> None:
+    def sync(self, conn: int | None, tag: int, note: bytes | None = None) -> None:
         """Queue a sync of the learner at `conn`, or of this server's client if `conn` is None."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a sync before the leader serves")
         if conn is None or conn in self.handlers:
-            self.broadcast.sync(conn, tag)
+            self.broadcast.sync(conn, tag, note)
 
     def report(self, side: int | None, tag: int) -> None:
         """Confirm report `tag` of active sessions once a quorum shows that it still follows.

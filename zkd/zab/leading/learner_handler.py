@@ -133,6 +133,8 @@ class LearnerHandler:
         """The number of the leader's last "do you still follow?" query that has its answer."""
         self.syncs: deque[int] = deque()
         """For each sync for which this follower has vouched: the zxid whose COMMIT it awaits."""
+        self.sync_notes: deque[bytes | None] = deque()
+        """The data for the answer to each waiting sync. The learner matches answers by order."""
         self.pings: deque[PendingPing] = deque()
         self._shortest_ms: int | None = None
         """The shortest round trip of a PING, which is the learner's distance."""

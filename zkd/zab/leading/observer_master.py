@@ -193,10 +193,10 @@ class ObserverMaster:
         self.learners.send(conn, (Kind.REVALIDATE, -1, revalidated(session, valid), None))
         return conn != HERE
 
-    def synced(self, conn: int, zxid: int) -> None:
+    def synced(self, conn: int, zxid: int, note: bytes | None) -> None:
         """Answer the sync of the observer at `conn`, after sending all commits up to `zxid`."""
         self._inform_upto(zxid)
-        self.learners.send(conn, (Kind.SYNC, 0, None, None))
+        self.learners.send(conn, (Kind.SYNC, 0, note, None))
 
     def pass_on_mark(self) -> None:
         """As a relay, pass the leader's last announced committed zxid to the observers at once."""

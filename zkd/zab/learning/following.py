@@ -164,7 +164,7 @@ class Following:
             if self.master is None or not self.master.revalidated(session, valid):
                 state.out.append(outputs.Revalidated(session, valid))
         elif kind == Kind.SYNC:
-            self._sync_answered()
+            self._sync_answered(data)
         elif kind == Kind.HAND_OVER:  # the leader asks for willing followers (`handover.py`)
             if not self._observer:
                 self.upstream.send((Kind.HAND_OVER, PROBES, None, None))
@@ -176,7 +176,7 @@ class Following:
     def warn(self, problem: str) -> None:
         self._state.out.append(outputs.Warned(f"leader {self._leader}: {problem}"))
 
-    def _sync_answered(self) -> None:
+    def _sync_answered(self, note: bytes | None) -> None:
         if not self.upstream.syncs:
             self.warn("unexpected SYNC")
             return
@@ -184,7 +184,7 @@ class Following:
         if sync.conn == FOR_REPORTS:
             self.reports.synced()
             return
-        sync.zxid = self._state.positions.committed
+        sync.zxid, sync.note = self._state.positions.committed, note
         self._answered.append(sync)
         self._answer_syncs()
 
@@ -193,9 +193,9 @@ class Following:
         while self._answered and self._answered[0].zxid <= delivered:
             sync = self._answered.popleft()
             if sync.conn is None:
-                self._state.out.append(outputs.Synced(sync.tag, sync.zxid))
+                self._state.out.append(outputs.Synced(sync.tag, sync.zxid, sync.note))
             elif self.master is not None:
-                self.master.synced(sync.conn, sync.zxid)
+                self.master.synced(sync.conn, sync.zxid, sync.note)
 
     def pass_on_mark(self) -> None:
         if self.master is not None:

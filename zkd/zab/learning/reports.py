@@ -48,6 +48,7 @@ class ForwardedSync:
         self.tag = tag
         self.zxid = 0
         """The last zxid committed when the leader's answer arrived; 0 before that."""
+        self.note: bytes | None = None
 
 
 class Upstream:

@@ -18,8 +18,8 @@ from zkd.base.units import hexadecimal
 from zkd.ops.client import requests as rq
 from zkd.ops.client.explanation import (
     OPERATIONS,
+    Decision,
     Evidence,
-    Verdict,
     deciding_path,
     explanation,
     operation_named,
@@ -255,7 +255,7 @@ def _send(call: Call, session: write_routes.CallerSession, batch: list[AclStep])
     yield from (path for path, code in codes.items() if code == Err.OK)
     for path, code in codes.items():
         if code not in (Err.OK, Err.NO_NODE):
-            error = write_routes.refusal(code)
+            error = session.refusal(code, *requests[path])
             raise ApiError(error.code, f"{path}: {error}")
 
 
@@ -265,7 +265,7 @@ def _send(call: Call, session: write_routes.CallerSession, batch: list[AclStep])
 
 
 def why(call: Call) -> Json:
-    """Whether the ACLs allow the caller an operation, and why."""
+    """Whether the server allows the caller an operation, and why."""
     path, operation = call.path(), operation_named(call.text("operation") or "get")
     if operation is None:
         raise ApiError("bad_request", f"`operation` must be one of {', '.join(OPERATIONS)}.")
@@ -277,19 +277,18 @@ def why(call: Call) -> Json:
     if may_administer or caller.may_read(acl, path=place):
         shown = acls.parse(acl if may_administer else acls.redact(acl))
         entries = [(perms, scheme or "", id_ or "") for perms, scheme, id_ in shown]
-    verdict, hint = _verdict(call, acl, OPERATIONS[operation], path)
-    ruling = verdict, f"the server's own check has {verdict} these identities"
+    decision, hint = _decision(call, acl, OPERATIONS[operation], path)
     sees_settings = meets(call.config, Need.STATUS, caller)
     with call.schemes.deciding() as registry:
         evidence = Evidence(
-            caller.identities, True, entries, registry, call.config, ruling, (), sees_settings
+            caller.identities, True, entries, registry, call.config, decision, (), sees_settings
         )
         explained = explanation(operation, path, evidence)
     return asdict(explained) | {"shows_acl": entries is not None, "hint": hint or None}
 
 
-def _verdict(call: Call, acl: bytes | None, perms: int, path: str) -> tuple[Verdict, str]:
-    """Whether an ACL grants one of `perms` on this port, and why a login did not count."""
+def _decision(call: Call, acl: bytes | None, perms: int, path: str) -> tuple[Decision, str]:
+    """The decision of this port, and of the leader for a write; and why a login did not count."""
     hint = ""
     for bit in (bit for bit in PERM_LETTERS.values() if bit & perms):
         try:
@@ -299,5 +298,6 @@ def _verdict(call: Call, acl: bytes | None, perms: int, path: str) -> tuple[Verd
                 raise
             hint = hint or denied.hint
         else:
-            return "allowed", ""
-    return "refused", hint
+            with write_routes.CallerSession(call) as session:
+                return (Err.OK, "") if perms & Perm.READ else session.decision(path, perms), ""
+    return (Err.NO_AUTH, ""), hint

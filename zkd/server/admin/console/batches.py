@@ -103,10 +103,10 @@ class BatchWriter:
                 self.session.write(*batch[0][1])
                 return
             reply = self.session.write(*rq.multi(request for _, request in batch))
-            for (path, _), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
+            for (path, part), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
                 # The other parts of a multi that has failed have these two codes.
                 if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
-                    raise write_routes.refusal(code)
+                    raise self.session.refusal(code, *part)
         except ApiError as error:
             raise ApiError(error.code, f"{path}: {error}") from error
 

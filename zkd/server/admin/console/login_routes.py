@@ -3,7 +3,7 @@
 The sign-in form gets four hints. `digest` and `ip` are not `offered` if the client port refuses
 them and neither a role, the ACL of / nor `superDigest` names them. A scheme is `weak` if
 `world:anyone` does not apply to it. Clients need one of the `client_schemes`. `verified` is false
-for a digest whose hash is neither in a role nor in the ACL of /.
+for a digest whose hash is not in a role, a tenant or the ACL of /.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from zkd.server.admin.gate import Denied, Need, meets, useless_schemes
 from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS, BY_CONNECTION
 from zkd.tree import acl as acls
 from zkd.tree.paths import ROOT
+from zkd.tree.tenants import TenantIdentities
 
 
 def me(call: Call) -> Json:
@@ -100,12 +101,13 @@ def _readable(call: Call) -> Json:
 
 def _is_verified(call: Call) -> bool | None:
     """Whether the caller's credentials are known to be right. `digest` accepts every password, so a
-    password is verified only by its hash in a role or in the ACL of the root."""
+    password is verified only by its hash in a role, a tenant or the ACL of the root."""
     config, signed = call.config, call.caller.signed
     if any(scheme != ALWAYS_ACCEPTS for scheme, _ in signed):
         return True
     roles = (*config.role_monitor, *config.role_backup, *config.role_admin)
-    if any((role.scheme, role.id) in signed for role in roles):
+    tenant = TenantIdentities(config.tenants).tenant_of(signed)
+    if tenant or any((role.scheme, role.id) in signed for role in roles):
         return True
     try:
         return any((scheme, id_) in signed for _, scheme, id_ in acls.parse(call.caller.root_acl()))

@@ -7,13 +7,14 @@ the caller. So the leader checks the ACL, and the audit log and the history name
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Reader, buffer, int_, long_at, string
 from zkd.base.jute.protocol import NO_SPACE, Err, Op, Perm
 from zkd.base.jute.records import Create2Response, Stat
+from zkd.ops.client import requests as rq
 from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
@@ -21,6 +22,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.gate import LATE
 from zkd.tree import acl as acls
+from zkd.tree.screen import SCREENED
 from zkd.tree.stat import CZXID
 
 SESSION_MS: Final = 20_000
@@ -31,14 +33,14 @@ ANY_VERSION: Final = -1
 NO_WRITES: Final = "The server is not accepting writes."
 REFUSALS: Final[dict[int, tuple[str, str]]] = {
     Err.NO_NODE: ("no_node", "The znode has been deleted in the meantime."),
-    Err.NO_AUTH: ("no_auth", "The ACL does not allow this change."),
+    Err.NO_AUTH: ("no_auth", "An ACL or your tenant's paths do not allow this change."),
     Err.BAD_VERSION: ("bad_version", "The znode has been changed since this version was read."),
     Err.NODE_EXISTS: ("node_exists", "This znode already exists."),
     Err.NOT_EMPTY: ("not_empty", "This znode has children. Delete them first."),
     Err.NO_CHILDREN_FOR_EPHEMERALS: ("refused", "An ephemeral znode cannot have children."),
     Err.INVALID_ACL: ("refused", "The leader does not accept this ACL."),
     Err.UNIMPLEMENTED: ("refused", "TTL znodes require extendedTypesEnabled=true."),
-    Err.QUOTA_EXCEEDED: ("refused", "This change would exceed a quota."),
+    Err.QUOTA_EXCEEDED: ("refused", "This change would exceed a quota or a tenant's limit."),
     NO_SPACE: ("refused", "The tree has no room to grow. Delete znodes, or add disk space."),
     Err.BAD_ARGUMENTS: ("refused", "The server does not allow this change to this znode."),
     Err.OPERATION_TIMEOUT: ("unavailable", LATE),
@@ -113,8 +115,24 @@ class CallerSession(ExitStack):
         """Send a request, and return a reader of its reply. Raises ApiError."""
         ((err, reply),) = self._exchange([(op, body)])
         if err:
-            raise refusal(err)
+            raise self.refusal(err, op, body)
         return reply
+
+    def decision(self, path: str, perm: int) -> tuple[int, str] | None:
+        """The leader's decision on the write that needs `perm`; None if it gives none."""
+        with suppress(ApiError):
+            ((err, reply),) = self._exchange([rq.dry_run(path, perm)])
+            return None if err else rq.response(Op.SYNC, reply)
+        return None
+
+    def refusal(self, err: int, op: int, body: bytes) -> ApiError:
+        """The error for a refused request. It names the limit, if a dry run meets one too."""
+        error = refusal(err)
+        if err in (Err.NO_AUTH, Err.QUOTA_EXCEEDED) and op in SCREENED:
+            code, reason = self.decision(Reader(body).string() or "", SCREENED[op]) or (0, "")
+            if code == err and reason:
+                return ApiError(error.code, f"This change is refused: {reason}.")
+        return error
 
     def write_each(self, requests: Sequence[tuple[int, bytes]]) -> list[int]:
         """Send independent requests without waiting, and return their error codes. Raises

@@ -314,7 +314,7 @@ class Commits:
     def _deliver(self, client: ClientConnection, xid: int, kind: int, payload: Any) -> None:
         """Act on the peer's answer to the client's oldest request: reply, or disconnect."""
         if kind == messages.SYNCED:
-            self._reply_to_sync(client, xid)
+            self._reply_to_sync(client, xid, payload or b"")
         elif kind == messages.THROTTLED:
             self._reporters.metrics.throttled_ops.value += 1
             self._reply_with_code(client, xid, Err.THROTTLED_OP)
@@ -344,7 +344,7 @@ class Commits:
         client.waited_ms = (monotonic() - request.arrived) * 1000
         return request
 
-    def _reply_to_sync(self, client: ClientConnection, xid: int) -> None:
+    def _reply_to_sync(self, client: ClientConnection, xid: int, decision: bytes) -> None:
         """Reply to a sync with the path as the client sent it. The path is not checked."""
         body = self._take_answered(client, xid, Op.SYNC).body
         assert body is not None
@@ -352,7 +352,7 @@ class Commits:
         self._counters.done_ms.append(client.waited_ms)
         try:
             path = Reader(body).string()
-            client.reply(xid, 0, replies.NULL if path is None else replies.string(path))
+            client.reply(xid, 0, replies.NULL if path is None else replies.string(path) + decision)
         except Malformed as error:
             self._reporters.malformed.report(client.session, Op.SYNC, str(error), client.host_port)
             client.reply(xid, Err.MARSHALLING_ERROR)

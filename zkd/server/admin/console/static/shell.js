@@ -2,7 +2,7 @@
 
 import { get, send } from "./lib/api.js";
 import { moment, plural } from "./lib/format.js";
-import { html, useErrorBoundary, useLayoutEffect, useRef } from "./lib/libraries.js";
+import { html, useErrorBoundary, useLayoutEffect, useRef, useState } from "./lib/libraries.js";
 import { useLoad } from "./lib/load.js";
 import { link, useRoute } from "./lib/router.js";
 import { chooseTheme, useTheme } from "./lib/theme.js";
@@ -94,6 +94,7 @@ function service(overview, away) {
 }
 
 const UNVERIFIED = "The digest scheme accepts any password. If the password is wrong, no ACL entry matches you.";
+const SIGNED_IN = "You may still be signed in. Sign out again before you leave this browser.";
 
 function User({ me }) {
   return html`
@@ -104,14 +105,10 @@ function User({ me }) {
   `;
 }
 
-function Account({ me }) {
+function Account({ me, onFailure }) {
   const other = useTheme() === "dark" ? "light" : "dark";
   // Loading the page again also forgets all that the user has seen.
-  const signOut = () =>
-    send("POST", "logout", {}, {}).then(
-      () => location.reload(),
-      () => {},
-    );
+  const signOut = () => send("POST", "logout", {}, {}).then(() => location.reload(), onFailure);
   return html`
     <div class="account">
       ${me.signed_in ? html`<${User} me=${me} />` : html`<${SignInButton} />`}
@@ -129,6 +126,7 @@ export function Shell({ me, away }) {
   const overview = useLoad(hasOverview, () => (hasOverview ? get("overview") : null), {
     every: page === "ensemble" ? 3000 : 15000,
   });
+  const [signOutError, setSignOutError] = useState(null);
   const main = useRef();
   const place = [page, parameters.id, parameters.name].join();
   const shown = useRef(place);
@@ -160,7 +158,7 @@ export function Shell({ me, away }) {
           <span>${overview.data?.standalone || !me.server_id ? "This server" : `Server ${me.server_id}`}</span>
           ${!me.may_write && html`<${Badge}>Read-only<//>`}
         </div>
-        <${Account} me=${me} />
+        <${Account} me=${me} onFailure=${setSignOutError} />
       </header>
       <main ref=${main} tabindex="-1" class=${away ? "stale" : null}>
         ${
@@ -172,6 +170,7 @@ export function Shell({ me, away }) {
             <//>
           `
         }
+        ${signOutError && html`<${Notice} tone="critical" role="alert" title="Sign-out failed">${SIGNED_IN}<//>`}
         ${outage && html`<${Problem} problem=${outage} now=${overview.data.time_ms} />`}
         <${OpensSessions.Provider} value=${me.may_read_sessions}>
           <${Guarded} key=${place} view=${view} me=${me} overview=${overview} parameters=${parameters} />

@@ -94,8 +94,8 @@ class LeaderRole(Primary):
         self._is_resuming = False
         """Whether `resume` is running. A step of the core calls it again, in the middle of a
         request that later ones must not overtake."""
-        self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
-        """The front-end, connection and xid of each sync in progress, by the sync's number."""
+        self._syncs: dict[int, tuple[FrontEndLink, Conn, int, bytes | None]] = {}
+        """The front-end, connection, xid and decision of each sync in progress, by its number."""
         self._last_tag = 0
         self._reconfigured = 0
         """The zxid of the last reconfiguration that was accepted."""
@@ -150,18 +150,19 @@ class LeaderRole(Primary):
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
         self.submit()
         self._last_tag += 1
-        self._syncs[self._last_tag] = (link, conn, xid)
+        decision = self.validator.decide(payload, conn.session, conn.identities)
+        self._syncs[self._last_tag] = (link, conn, xid, decision)
         line = self._lines.setdefault((link.launch, conn.number), deque())
         line.append(_Slot(self._last_tag, None))
         self._driver.feed(Sync(self._last_tag, payload, conn.identities))
 
     def synced(self, output: Synced) -> None:
-        link, conn, xid = self._syncs.pop(output.tag)
+        link, conn, xid, decision = self._syncs.pop(output.tag)
         key = (link.launch, conn.number)
         line = self._lines[key]
         for slot in line:
             if slot.tag == output.tag:
-                slot.answer = (conn.number, xid, output.zxid, messages.SYNCED, None)
+                slot.answer = (conn.number, xid, output.zxid, messages.SYNCED, decision)
         while line and (answer := line[0].answer) is not None:
             link.answers.append(answer)
             line.popleft()
@@ -282,8 +283,9 @@ class LeaderRole(Primary):
             if isinstance(request, RevalidateAsked):
                 self._revalidate(request)
             elif request.op == Op.SYNC:
+                note = self.validator.decide(request.body, request.session, request.authinfo or ())
                 self.submit()
-                self._driver.feed(LearnerSync(request.conn))
+                self._driver.feed(LearnerSync(request.conn, note))
             else:
                 self._prepare(request)
                 if len(request.body) >= SUBMIT_BYTES:

@@ -209,7 +209,7 @@ class LearnerRole(PeerRole):
             self._barriers.pop(output.tag)(output.zxid)
             return
         link, conn, waiting = self._syncs.pop(output.tag)
-        answer = (conn.number, waiting.xid, output.zxid, messages.SYNCED, None)
+        answer = (conn.number, waiting.xid, output.zxid, messages.SYNCED, output.note)
         self.answer_in_order(output.zxid, link.launch, answer)
         line = self._forwarded[conn.session]
         line.remove(waiting)

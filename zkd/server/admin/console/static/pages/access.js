@@ -1,7 +1,7 @@
-// The user's identities, groups and role, and the explanation of what the ACLs allow.
+// The user's identities, groups and role, and the explanation of what the server allows.
 
 import { capital } from "../lib/format.js";
-import { html, useEffect, useRef } from "../lib/libraries.js";
+import { html, useEffect, useRef, useState } from "../lib/libraries.js";
 import { useApi } from "../lib/load.js";
 import { go } from "../lib/router.js";
 import { Alert, Card, Facts, Notice, Page } from "../parts/layout.js";
@@ -22,7 +22,7 @@ const ROLES = {
   backup: "may also download snapshots",
   admin: "may use all admin commands",
 };
-const VERDICTS = { allowed: ["good", "Allowed"], refused: ["critical", "Denied"] };
+const VERDICTS = { allowed: ["good", "Allowed"], refused: ["critical", "Denied"], unknown: ["warning", "Not known"] };
 
 const UNSCROLLED = 3;
 
@@ -60,7 +60,7 @@ function Identities({ me }) {
 }
 
 function Explanation({ path, operation, me }) {
-  const { data, error } = useApi("why", { path, operation }, { every: 5000 });
+  const { data, error } = useApi("why", { path, operation });
   // On a phone the explanation is below the identities.
   useEffect(() => {
     if (data || error) scrollTo(0, document.body.scrollHeight);
@@ -85,9 +85,11 @@ function Explanation({ path, operation, me }) {
 
 export function Access({ me, parameters: { path, operation = "get" } }) {
   const form = useRef();
+  const [asked, setAsked] = useState(0);
 
   function ask(event) {
     event.preventDefault();
+    setAsked(asked + 1);
     go("access", Object.fromEntries(new FormData(form.current)));
   }
 
@@ -102,7 +104,7 @@ export function Access({ me, parameters: { path, operation = "get" } }) {
             autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
           <button class="button primary">Explain</button>
         </form>
-        ${path && html`<${Explanation} path=${path} operation=${operation} me=${me} />`}
+        ${path && html`<${Explanation} key=${asked} path=${path} operation=${operation} me=${me} />`}
       <//>
     <//>
   `;

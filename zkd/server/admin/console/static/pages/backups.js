@@ -13,9 +13,10 @@ import { Message, Text } from "../parts/text.js";
 
 const SETUP = `install -d -m 700 -o zkd /srv/backup/zkd
 echo backup.to=/srv/backup/zkd >> /etc/zkd/zoo.cfg
-zkd backup /etc/zkd/zoo.cfg
+zkd backup -s /etc/zkd/zoo.cfg
 zkd install-service /etc/zkd/zoo.cfg
 systemctl daemon-reload
+systemctl restart zkd
 systemctl enable --now zkd-backup-follow@zoo zkd-backup-verify@zoo.timer`;
 
 const name = ({ id }) => (id ? `server ${id}` : "this server");
@@ -26,18 +27,19 @@ const noted = (value, note) => html`<div>${value}</div><div class="note">${note}
 /** An age is counted by the member's own clock, which also gave the time. */
 const age = (member, time) => (time > member.time_ms + 1000 ? "in the future" : `${span(member.time_ms - time)} ago`);
 
-function attempts(member, { good_ms, failed, old }) {
+function attempts(member, { good_ms, failed, failed_ms, old }) {
   const [tone, result] = failed ? ["critical", "Failed"] : old ? ["warning", "Old"] : ["good", "Good"];
   const badge = html`<${Badge} tone=${tone}>${result}<//>`;
-  if (good_ms == null) return noted(badge, "no success yet");
-  if (failed) return noted(badge, `last success ${age(member, good_ms)}`);
+  const last = failed_ms ? html`${badge} ${age(member, failed_ms)}` : badge;
+  if (good_ms == null) return noted(last, "no success yet");
+  if (failed) return noted(last, `last success ${age(member, good_ms)}`);
   return noted(html`${badge} ${age(member, good_ms)}`, moment(good_ms));
 }
 
 function destination({ destination, directory, backup }) {
   if (directory) return html`<span class="mono"><${Text} value=${directory} /></span>`;
   if (destination) return html`<span class="mono">backup.put</span>`;
-  return backup ? none("Not in the running configuration") : MISSING;
+  return backup ? none("Not in the running configuration; a change needs a restart") : MISSING;
 }
 
 function snapshots(member) {
@@ -108,7 +110,7 @@ function Setup({ complete }) {
       <div class="setup padded">
         <p class="muted">
           Snapshots and the history are lost with the disk. To back up to a mounted volume, run these commands as root;
-          in an ensemble, on any two members. For S3, restic or ssh, set <code>backup.put</code> instead.
+          in an ensemble, on any two members, one after the other. For S3, restic or ssh, set <code>backup.put</code> instead.
         </p>
         <pre>${SETUP}</pre>
       </div>

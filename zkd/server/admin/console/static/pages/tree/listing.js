@@ -209,7 +209,7 @@ export function Children({ folder, above: up, chosen, tab, changes, focusInList 
 }
 
 /** The user's subtrees that no listing from / reaches. */
-export function Homes({ homes, complete, chosen, tab }) {
+export function Homes({ me, homes, complete, chosen, tab }) {
   return html`
     <div class="listing-head"><div class="folder"><h2>Your subtrees</h2></div></div>
     ${
@@ -217,7 +217,8 @@ export function Homes({ homes, complete, chosen, tab }) {
         ? html`<${Entries} entries=${homes} chosen=${chosen} parameters=${{ tab }} />`
         : html`
           <${Empty} icon="locks" title="No subtree found">
-            You may not list /, and no ACL or tenant was found that names you.
+            You may not list /, and no ACL or tenant was found that names you.${" "}
+            ${me.verified === false && "Your password may be wrong: the digest scheme accepts any. Sign in again. "}
             Enter the path of a znode in the search field.
           <//>
         `

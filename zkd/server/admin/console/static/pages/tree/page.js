@@ -100,7 +100,7 @@ function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: whe
     onChange();
   }
 
-  const own = html`<${Homes} homes=${homes} complete=${complete} chosen=${path} tab=${tab} />`;
+  const own = html`<${Homes} me=${me} homes=${homes} complete=${complete} chosen=${path} tab=${tab} />`;
   const above = (place) => (place === "/" ? null : isOpen(parentOf(place)) ? parentOf(place) : "/");
   const children = (data) =>
     data === null
