@@ -69,8 +69,8 @@ _PROTECTIONS: dict[str, frozenset[str] | None] = {
 FILES = frozenset(("sasl.users", "session.key"))
 """The shared keys that name a file. Its content must be equal, and not its path."""
 SHARED = FILES | {
-    "acl.default.*", "acl.limit.bytes", "acl.limit.entries", "allowSaslFailedClients",
-    "clickhouse.extensions", "DigestAuthenticationProvider.digestAlg",
+    "acl.default.*", "acl.limit.bytes", "acl.limit.entries", "acl.trial", "allowSaslFailedClients",
+    "clickhouse.extensions", "enforce.auth.trial", "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.enabled", "DigestAuthenticationProvider.superDigest",
     "emulate353TTLNodes", "enforce.auth.enabled", "enforce.auth.schemes",
     "enforceQuota", "ensembleAuthName", "extendedTypesEnabled", "history.omit", "jute.maxbuffer",
