@@ -13,7 +13,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import yaml
 
@@ -86,7 +86,7 @@ def _composed(path: Path) -> yaml.Node | None:
     stream = io.StringIO(text)
     stream.name = str(path)  # PyYAML copies it to each node
     try:
-        return cast("yaml.Node | None", yaml.compose(stream, yaml.SafeLoader))
+        return yaml.compose(stream, yaml.SafeLoader)
     except yaml.MarkedYAMLError as error:
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
         what = ", ".join(filter(None, (error.context, error.problem)))

@@ -206,7 +206,8 @@ def test_the_page_can_be_typed(site: Site, monkeypatch: pytest.MonkeyPatch) -> N
     page = ROOT / "docs/apply.md"
     monkeypatch.chdir(site.file.parent)
     Path("shop.yaml").write_text(page.read_text().split("```yaml")[1].split("```")[0])
-    assert len(typed := list(steps(page))) == 4
+    typed = list(steps(page))
+    assert len(typed) == 4
     for step in typed:
         _, command, *words = shlex.split(step.command)
         result = site.run(command, "-s", site.server.config, *words)
