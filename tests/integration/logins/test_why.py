@@ -188,7 +188,8 @@ def test_a_question_changes_nothing_and_counts_as_no_refusal(zookeeper: testing.
         alice.sync("/")
         before = alice.last_zxid
         assert explain(alice, "create", "/new", [], None).verdict == "refused"
-        assert explain(alice, "create", "/new", [("digest", "eve")], None).verdict == "allowed"
+        for _ in range(2):  # the leader's own tree has no /new either
+            assert explain(alice, "create", "/new", [("digest", "eve")], None).verdict == "allowed"
         assert (alice.exists("/new"), alice.last_zxid) == (None, before)
         with pytest.raises(ZkError):
             alice.set("/", b"real")
