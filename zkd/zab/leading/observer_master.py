@@ -193,7 +193,7 @@ class ObserverMaster:
         self.learners.send(conn, (Kind.REVALIDATE, -1, revalidated(session, valid), None))
         return conn != HERE
 
-    def synced(self, conn: int, zxid: int, note: bytes | None) -> None:
+    def synced(self, conn: int, zxid: int, note: bytes | None = None) -> None:
         """Answer the sync of the observer at `conn`, after sending all commits up to `zxid`."""
         self._inform_upto(zxid)
         self.learners.send(conn, (Kind.SYNC, 0, note, None))
