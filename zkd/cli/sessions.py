@@ -74,7 +74,7 @@ def sessions(
 
 def _print_callers(known: CallerList, *, only_refused: bool, as_json: bool) -> None:
     options.warn_of(known.warnings())
-    rows = [row for row in known.rows if row.refusal or not only_refused]
+    rows = known.refused() if only_refused else known.rows
     if as_json:
         options.print_json({"callers": list(map(caller_json, rows)), **known.completeness_json()})
         return

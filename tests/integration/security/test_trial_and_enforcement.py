@@ -8,6 +8,7 @@ import signal
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -106,7 +107,7 @@ def named(ensemble: Ensemble, run_zkd: RunZkd) -> Callable[[int], dict[int, str]
 
 
 def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
-    ensemble: Ensemble, connect: Callable[..., wire.Client], named: Callable
+    ensemble: Ensemble, connect: Callable[..., wire.Client], named: Callable, run_zkd: RunZkd
 ) -> None:
     options = {"mechanism": "DIGEST-MD5", "username": "shop", "password": PASSWORD}
     application = ensemble.client(timeout_s=60, sasl_options=options)
@@ -148,7 +149,10 @@ def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
 
     waiting = connect(8)
     reload_all(ensemble, {})
+    since = ["--since", datetime.now(UTC).isoformat(), "-s", ensemble.servers[1].config]
     assert (waiting.call(*READ)[0], cron(6), digest()) == (0, 0, 0)
+    lately = run_zkd("sessions", "--callers", "--refused", "--json", *since)[1]
+    assert json.loads(lately)["callers"] == []  # they were seen since, but refused only before
     assert (application.client_id, states, application.state) == (session, [], KazooState.CONNECTED)
     assert application.exists(f"/locks/shop/{lock.node}")
     for server in ensemble.servers.values():

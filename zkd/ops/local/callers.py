@@ -29,6 +29,10 @@ class CallerList:
         """Whether all members have answered, and none has lost a caller of the period."""
         return not self.replies.silent and self.dropped_until_ms < max(self.since_ms, 1)
 
+    def refused(self) -> list[CallerRow]:
+        """The callers that a trial would have refused in the period."""
+        return [row for row in self.rows if row.refusal and row.refused_ms >= self.since_ms]
+
     def warnings(self) -> list[str]:
         """One line for each reason why a caller may be missing, for a command's standard error."""
         lines = self.replies.warnings()
