@@ -124,8 +124,7 @@ distant clients keep growing."""
 BULKY_WRITES: Final = Bound(256, 2 * MIB)
 """Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
 LAST_CLIENTS: Final = Bound(1, 16 * MIB)
-"""The last clients of disconnected sessions in one front-end, each counted with the longest name.
-The oldest are forgotten."""
+"""The last clients of one front-end's disconnected sessions. The oldest are forgotten."""
 AUDIT_EVENTS: Final = Bound(64, 64 * MIB)
 """The events that wait for an audit sink. Writes wait, but those in flight add their events. If the
 sink makes no progress, further events are dropped and counted. The events of reads are dropped

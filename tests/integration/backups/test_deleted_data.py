@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from tests.harness.ensemble import Ensemble
@@ -25,7 +26,11 @@ def write_and_delete(server: Server) -> None:
 
 def holders(server: Server) -> list[Path]:
     files = (path for path in server.data_dir.rglob("*") if path.is_file())
-    return [path for path in files if SECRET in path.read_bytes()]
+    found = []
+    for path in files:
+        with suppress(FileNotFoundError):  # a running server has renamed a draft
+            found += [path] * (SECRET in path.read_bytes())
+    return found
 
 
 def replace_files(server: Server, snapshot: Path, run_zkd: RunZkd) -> None:

@@ -91,7 +91,8 @@ def test_files_are_not_removed_by_an_address(server, config, run_zkd) -> None:
 
 
 def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_path) -> None:
-    copy = shutil.copytree(server.data_dir, tmp_path / "copy")
+    drafts = shutil.ignore_patterns(".*.new")  # they vanish at any moment
+    copy = shutil.copytree(server.data_dir, tmp_path / "copy", ignore=drafts)
     for command in ("status", "sessions"):
         assert_fails(run_zkd(command, copy), "not_running")
 

@@ -275,7 +275,7 @@ def test_the_commands_show_all_members(scene: Scene, zkd: Callable[..., tuple[st
 
         until(lambda: not missing(), why=missing)
 
-    shows(r"^{session} +30000 +127\S+ +1 +2 +{sid} *$", "sessions")
+    shows(r"^{session} +30000 +127\S+ +\w+ +1 +2 +{sid} *$", "sessions")
     shows(r"{session} +127\S+ +{user} +host-{sid} +{sid} *$", "locks", "/locks/shared")
     shows(r"server {sid} .* started on port", "timeline")
     shows(r"/config @\S*{sid}", "top", "--once", "-i", "200ms")

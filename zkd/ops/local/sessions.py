@@ -34,9 +34,8 @@ class SessionRow:
     ephemerals: tuple[str, ...]
     server: int | None
     user: str | None = None
-    """The client's users, or the last client's users if there is no connection."""
     last_client: str | None = None
-    """The address of the last client, if there is no connection."""
+    """Without a connection, the last client's address; `user` is then that client's too."""
 
 
 @dataclass(frozen=True, slots=True)

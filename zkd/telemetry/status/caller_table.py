@@ -1,8 +1,4 @@
-"""The rows of the table of callers, how they are merged, and which a full table keeps. Pure.
-
-Front-ends report rows (zkd/server/frontend/reporting/sightings.py), the admin process keeps them
-(zkd/server/admin/known_callers.py), and zkd/ops/local/callers.py joins the members' tables.
-"""
+"""The rows of the table of callers, how they are merged, and which a full table keeps. Pure."""
 
 from __future__ import annotations
 

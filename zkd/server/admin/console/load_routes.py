@@ -75,7 +75,7 @@ def top(call: Call) -> Json:
         "clients": [client(row.name) | _counted(row) for row in lists.sessions],
         "users": [{"user": row.name, **_counted(row)} for row in lists.users],
         "costly_paths": paths(lists.costly_paths),
-        "hidden_paths_per_s": sum(hidden),
+        "unlisted_paths_per_s": sum(hidden),
         "costly_clients": [
             {
                 **client(row.name),

@@ -1,4 +1,4 @@
-"""Reports a front-end's callers to the admin process, and remembers who had a session last.
+"""Reports callers to the admin process (known_callers.py), and remembers who had a session last.
 
 A connect or a login only puts the connection into `Clients.identified`. The next tick or the close
 counts it in the rows of its logins, and one message per tick carries the rows that have changed.
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections import ChainMap, OrderedDict
+from functools import lru_cache
 from typing import Any, Final
 
 from zkd.base import budget
@@ -59,6 +60,7 @@ class Sightings:
         self._launch = launch
         self._link = link
         self._auth = auth
+        self._user = lru_cache()(self._ask_user)
         self._clients = clients
         self._rows: dict[Any, Sighting] = {}
         self._rows_of: dict[ClientConnection, list[Sighting]] = {}
@@ -68,12 +70,10 @@ class Sightings:
         self._closed: OrderedDict[int, Any] = OrderedDict()
         """By session: the last client's address and users, and the time at which it left."""
         self._abandoned: OrderedDict[int, Any] = OrderedDict()
-        """The same for sessions that were not closed, which may hold locks. They are kept apart, so
-        that a flood of short sessions does not displace them."""
+        """The same for unclosed sessions, so that short sessions displace no lock's holder."""
 
     def would_refuse(self, client: ClientConnection, refusal: str) -> None:
-        """Note in a client's rows that a trial would have refused it. `refusal` is a word, or an
-        operation and its path with a space between them."""
+        """Note in a client's rows that a trial would have refused it: "login", or "OP PATH"."""
         if client in self._clients.identified:
             self._count(client)
         for row in self._rows_of.get(client, []):
@@ -123,15 +123,20 @@ class Sightings:
 
     def _keys(self, client: ClientConnection) -> list[Any]:
         """Return the distinct keys of a connection's rows, which have no secrets."""
-        auth, address, issuer = self._auth, client.address[0], client.issuer
-        logins = [identity for identity in client.identities if identity[0] not in NO_LOGINS]
+        address, issuer = client.address[0], client.issuer
         keys: dict[Any, None] = {}
-        for scheme, id_ in auth.without_groups(logins):
-            user = (auth.user_name(scheme, id_) or auth.redact(scheme, id_))[:TEXT_CHARS]
-            keys[address, scheme, user, client.credential if scheme == SASL else "", issuer] = None
+        for scheme, id_ in client.identities:
+            if scheme not in NO_LOGINS and (user := self._user(scheme, id_)) is not None:
+                credential = client.credential if scheme == SASL else ""
+                keys[address, scheme, user, credential, issuer] = None
         if len(keys) > LOGINS_MAX:
             self._serial += 1  # the admin process takes the gap for a loss
         return list(keys)[:LOGINS_MAX] or [(address, "", "", "", issuer)]
+
+    def _ask_user(self, scheme: str, id_: str) -> str | None:
+        if not self._auth.without_groups([(scheme, id_)]):
+            return None
+        return (self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_))[:TEXT_CHARS]
 
     def report(self, *, last: bool = False) -> None:
         """Send the changed rows to the admin process; with `last`, all rows."""

@@ -82,7 +82,7 @@ const LISTS = [
 /** The entries of a list, without those that would read 0. */
 function ranked({ field, by }, data) {
   const entries = [...(data[field] ?? [])];
-  if (field === "costly_paths") entries.push({ path: "", per_s: data.hidden_paths_per_s ?? 0 });
+  if (field === "costly_paths") entries.push({ path: "", per_s: data.unlisted_paths_per_s ?? 0 });
   return entries.filter((entry) => rate(entry[by]) !== "0").sort((one, other) => other[by] - one[by]);
 }
 
