@@ -260,6 +260,12 @@ def test_a_default_acl_is_no_drift(site: Site, by_config: bool) -> None:
         site.assert_refused("acl_required", "znodes.yaml:2")
 
 
+def test_no_open_znode_is_created_below_one_that_the_file_closes(site: Site) -> None:
+    site.create("/shop")
+    site.declare(f'~/shop: {{acl: "{entry("ops")}"}}', "~/shop/password: {data: secret}")
+    site.assert_refused("acl_required", "znodes.yaml:3")
+
+
 @pytest.mark.parametrize(
     "acl", [entry("app"), entry("ops", password="other"), entry("ops", "r"), "ip:10.0.0.0/8:cdrwa"]
 )

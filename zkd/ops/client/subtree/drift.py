@@ -176,7 +176,9 @@ class Drift:
                 mend = f"add the line `{parent}: {{}}`, or create that znode"
                 raise self._refusal(path, f"the parent of {path} does not exist", mend, "no_node")
             parents[parent] = self._new_acl(found) or entries_of(found.acl)
-        is_open = permissions(parents[parent]).get(("world", "anyone")) == Perm.ALL
+        declared = self.file.acl_for(parent)
+        final = acls.parse(declared) if declared else parents[parent]
+        is_open = permissions(final).get(("world", "anyone")) == Perm.ALL
         default = self.config and DefaultAcls(self.config.default_acls).of(self.client.full(path))
         if not (is_open or default or self.file.acl_for(path)):
             what = f"{path} has no ACL in the file, so it could be more open than its parent"
