@@ -49,7 +49,7 @@ def withdraw(
     if plan:
         raise SystemExit(int(is_blocked))
     if is_blocked and not yes:
-        mend = "resolve what is listed; --since ignores earlier callers, and --yes overrides"
+        mend = "resolve what is listed, or set --since to the end of the rollout; --yes overrides"
         options.confirm(f"Withdraw {what} anyway?", mend)
     remove()
     if not as_json:

@@ -59,6 +59,10 @@ class SaslServer:
             partial(self._mechanism, known), lambda who: identities_of(self._naming.identity(who))
         )
 
+    def id_of(self, user: str) -> str:
+        """Return the ID in ACLs of a client that logs in as `user`."""
+        return self._naming.identity(user) if is_principal(user) else user
+
     def _mechanism(self, known: KnownLogins, token: bytes) -> ServerSide:
         """Return the mechanism that the client's first token selects. Raises SaslFailed."""
         if not token and self._fips:

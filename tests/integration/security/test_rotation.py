@@ -89,6 +89,19 @@ def test_the_callers_of_an_old_password_are_named(tmp_path, plan, capsys) -> Non
             }  # fmt: skip
 
 
+def test_a_renamed_job_is_named_beside_its_application(tmp_path, plan) -> None:
+    file, user = tmp_path / "users.yaml", "app@CORP"
+    users.write(file, {"clients": {user: {"password": "old"}}})
+    rotate(file, user)
+    naming = {"security__auth_to_local": "RULE:[1:$1]", "kerberos__removeRealmFromPrincipal": True}
+    with tls_server(tmp_path, sasl__users=file, **naming) as tls:
+        remove = ("users", "remove", "--old", "-s", tls.server.hosts, file, user)
+        with connected(tls.server.hosts, user, "old"):
+            pass
+        with connected(tls.server.hosts, user, "new"):
+            until(lambda: plan(*remove) == ({"sasl:app": 0}, []))
+
+
 def test_the_callers_of_an_old_ca_are_named(tmp_path, plan) -> None:
     for name in ("new", "unrelated"):
         (tmp_path / name).mkdir()

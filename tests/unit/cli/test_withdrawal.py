@@ -16,8 +16,6 @@ from zkd.base.sasl import users
 from zkd.config.tls.authority import now
 from zkd.config.tls.ca_directory import certificates_of
 from zkd.config.tls.examine import is_issued_by
-from zkd.ops.local.withdrawal import MOVED_MS, not_moved
-from zkd.telemetry.status.caller_table import CallerRow
 
 STOPPED = "-s zoo.cfg"
 
@@ -120,23 +118,3 @@ def test_no_trust_store_is_left_without_a_ca(run, files: str) -> None:
     both = trust_both()
     assert_error(run(f"tls withdraw {files} --yes {STOPPED}", 2), "invalid_store")
     assert Path("main/ca.pem").read_bytes() == both
-
-
-OLD = CallerRow("192.0.2.1", "sasl", "app", last_seen_ms=MOVED_MS)
-LATER = OLD._replace(last_seen_ms=2 * MOVED_MS)
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "counts"),
-    [
-        (OLD, [], True),
-        (OLD, [LATER], False),
-        (OLD, [LATER, OLD], False),
-        (OLD, [LATER._replace(last_seen_ms=2 * MOVED_MS - 1)], True),
-        (OLD, [LATER._replace(address="192.0.2.2")], True),
-        (OLD, [LATER._replace(user="other")], True),
-        (OLD._replace(connected=1), [LATER], True),
-    ],
-)
-def test_a_caller_counts_until_it_has_moved_for_a_while(old, new, counts) -> None:
-    assert not_moved([old], new) == [old] * counts

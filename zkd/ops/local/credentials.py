@@ -14,6 +14,7 @@ from zkd.config import Config
 from zkd.config.tls.contexts import sets_of
 from zkd.config.tls.examine import anchors, certificates, is_issued_by
 from zkd.config.tls.stores import key_store, read_identity
+from zkd.plugins.sasl import SaslServer
 from zkd.storage.files import KEY_NAME
 
 PASSWORD: Final = "password"
@@ -35,16 +36,18 @@ def name_passwords(config: Config, rows: Iterable[dict[str, Any]]) -> None:
 
 
 def report(config: Config, asked: Mapping[str, Any]) -> dict[str, Any]:
-    """Answer the topic "credentials". For a user, return the seal of its current password. For CAs,
-    return the key stores that depend on them, and whether they are trusted. Raises OperatorError."""
+    """Answer the topic "credentials". For a user, return the seal of its current password, and its
+    name in the table of callers. For CAs, return the key stores that depend on them, and whether
+    they are trusted. Raises OperatorError."""
     if "cas" not in asked:
         keys = _users(config, asked["group"]).get(asked["user"])
-        return {"seal": keys and seal(config, keys), "stores": [], "trusts": False}
+        sealed, identity = keys and seal(config, keys), SaslServer(config.raw).id_of(asked["user"])
+        return {"seal": sealed, "identity": identity, "stores": [], "trusts": False}
     cas, sets = certificates(asked["cas"].encode()), sets_of(config)
     trusts = any(is_issued_by(cas, anchors(one.settings, one.prefix)) for one in sets)
     stores = filter(None, (key_store(one.settings, one.prefix) for one in sets))
     issued = [one.key for one in stores if is_issued_by(cas, certificates(read_identity(one)[0]))]
-    return {"seal": None, "stores": issued, "trusts": trusts}
+    return {"seal": None, "identity": "", "stores": issued, "trusts": trusts}
 
 
 def seal(config: Config, keys: digest.Keys) -> str:

@@ -188,7 +188,7 @@ SHAPES: Final[Mapping[str, Shape]] = {
     "contacts": {"time_ms": _time, "leaderless_since_ms": OrNull(_time)}
     | {name: [(_whole, _time)] for name in ("met", "lost", "followed")},
     "tenants": {"leads": _flag, "tenants": [_TENANT]},
-    "credentials": {"seal": OrNull(_text), "stores": [_text], "trusts": _flag},
+    "credentials": {"seal": OrNull(_text), "identity": _text, "stores": [_text], "trusts": _flag},
     "id": _whole,
     "series": {"time_ms": _time, "samples": [_sample]},
     "session_page": {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -15,10 +15,6 @@ from zkd.ops.client.target import Target
 from zkd.ops.local import credentials, views
 from zkd.ops.local.callers import read_callers
 from zkd.telemetry.status.caller_table import CallerRow
-
-MOVED_MS: Final = 10 * 60_000
-"""How long a caller still counts after it has changed to the new credential. Another program of
-that host and user may run every few minutes with the old one."""
 
 
 @dataclass
@@ -31,13 +27,6 @@ class RemainingUse:
     unchecked: list[str] = field(default_factory=list)
 
 
-def not_moved(old: Sequence[CallerRow], new: Sequence[CallerRow]) -> list[CallerRow]:
-    """Return the `old` rows, except if the same address and login has used only the new credential
-    for MOVED_MS."""
-    newest = {row[:3]: row.last_seen_ms for row in sorted(new, key=lambda row: row.last_seen_ms)}
-    return [r for r in old if r.connected or newest.get(r[:3], 0) < r.last_seen_ms + MOVED_MS]
-
-
 def of_password(group: str, user: str, keys: Keys, target: Target, since_ms: int) -> RemainingUse:
     """Ask the ensemble who uses the old password among a user's `keys`. Raises OperatorError."""
     use = RemainingUse()
@@ -47,11 +36,10 @@ def of_password(group: str, user: str, keys: Keys, target: Target, since_ms: int
     lacking = (sid for sid, answer in answers.items() if answer["seal"] != seal)
     use.obstacles += (f"server {sid} does not have the new password" for sid in lacking)
     if group == "clients":
-        rows = [row for row in _rows(target, since_ms, use) if row[1:3] == ("sasl", user)]
-        new = [row for row in rows if row.credential == credentials.PASSWORD]
+        logins = {("sasl", answer["identity"]) for answer in answers.values()}
+        rows = [row for row in _rows(target, since_ms, use) if row[1:3] in logins]
         # A member that has already withdrawn it has another word for it. Kerberos has none.
-        old = [row for row in rows if row.credential not in ("", credentials.PASSWORD)]
-        use.callers = not_moved(old, new)
+        use.callers = [row for row in rows if row.credential not in ("", credentials.PASSWORD)]
         use.unchecked.append("logins over HTTP were not checked")
     return use
 
@@ -67,9 +55,7 @@ def of_cas(cas: Sequence[x509.Certificate], target: Target, since_ms: int) -> Re
         if stores := ", ".join(answer["stores"]):
             use.obstacles.append(f"server {sid} has a certificate from this CA in {stores}")
     issuers = {UNKNOWN_ISSUER, *(issuer_text(ca.public_bytes(Encoding.DER)) for ca in cas)}
-    rows = [row for row in _rows(target, since_ms, use) if row.issuer]
-    new = [row for row in rows if row.issuer not in issuers]
-    use.callers = not_moved([row for row in rows if row.issuer in issuers], new)
+    use.callers = [row for row in _rows(target, since_ms, use) if row.issuer in issuers]
     use.unchecked.append("clients of the admin port and of the metrics port were not checked")
     return use
 
