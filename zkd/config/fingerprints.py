@@ -23,11 +23,11 @@ out a row that it cannot read, or that its release lacks."""
 
 _BYTES: Final = 4
 """Two different values then look equal once in four billion times."""
-_ROUNDS: Final = 100_000
-"""About 20 ms for each guess of a secret, and once for each change of it."""
+_ROUNDS: Final = 25_000
+"""About 5 ms for each guess of a secret. A server with 1,000 tenants pays that for each, once."""
 _SALT: Final = b"zkd shared settings"
-_SECRETS_KEPT: Final = 16
-"""Over twice the number of secrets that a server compares."""
+_SECRETS_KEPT: Final = 4096
+"""Enough for the most tenants, and a default ACL for each, before and after a change."""
 
 
 def of_config(config: Config) -> dict[str, dict[str, str]]:
@@ -58,7 +58,9 @@ def _values(key: Key, config: Config) -> Mapping[str, object]:
 def fingerprint(value: object, *, is_secret: bool = False) -> str:
     """Return the fingerprint of a value. The order within a list does not count."""
     text = _canonical(value).encode()
-    return (_stretched(text) if is_secret else hashlib.sha256(text).digest())[:_BYTES].hex()
+    hashed = hashlib.sha256(text).digest()
+    has_password_hash = b"digest" in text
+    return (_stretched(hashed) if is_secret or has_password_hash else hashed)[:_BYTES].hex()
 
 
 @lru_cache(_SECRETS_KEPT)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hmac
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -11,6 +10,7 @@ from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl import digest
 from zkd.base.sasl.logins import SaslLogins
 from zkd.config import Config
+from zkd.config.fingerprints import fingerprint
 from zkd.config.tls.contexts import sets_of
 from zkd.config.tls.examine import anchors, certificates, is_issued_by
 from zkd.config.tls.stores import key_store, read_identity
@@ -52,12 +52,12 @@ def report(config: Config, asked: Mapping[str, Any]) -> dict[str, Any]:
 
 def seal(config: Config, keys: digest.Keys) -> str:
     """Return a text by which members compare a user's current password. It confirms no guess
-    without the ensemble's session key. Raises OperatorError."""
+    without the ensemble's session key, and a guess is slow with it. Raises OperatorError."""
     path = config.data_dir / KEY_NAME
     if "session.key" in config.raw or not on_disk.exists(path):
         path = config.session_key
     with os_errors_as("the session key cannot be read", path):
-        return hmac.digest(path.read_bytes().strip(), b"password " + keys[0], "sha256").hex()
+        return fingerprint(path.read_bytes().strip() + keys[0], is_secret=True)
 
 
 def _users(config: Config, group: str) -> Mapping[str, digest.Keys]:
