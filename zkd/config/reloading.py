@@ -15,7 +15,7 @@ from typing import Any, Final
 from zkd.base.errors import OperatorError
 from zkd.config import keys
 from zkd.config.key import KeyAction
-from zkd.config.logins import check_schemes
+from zkd.config.logins import check_schemes, required_schemes
 from zkd.config.model import Config
 
 PLUGIN: Final = "plugin."
@@ -32,6 +32,17 @@ _LOGINS: Final = {
 }
 _PORTS: Final = ("clientPort", "secureClientPort", "client.port", "server.N", "ssl.")
 """The beginnings of the keys that decide who reaches a client port, and with which certificate."""
+_PROVIDERS: Final = (
+    *_PORTS,
+    PLUGIN,
+    "plugins.",
+    "authProvider.",
+    "sasl.",
+    "java.security.",
+    "SASL",
+    "Digest",
+)
+"""The beginnings of the keys that can add a scheme."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,20 +83,24 @@ def reloadable_now(
     """Like `differences`, for a server that provides `schemes` (none if that is not known yet).
 
     The required logins also wait for a restart if they depend on another key that does. Otherwise
-    the step from SASL to certificates would open the plain port, or lock out every client. `new`
-    then gets the old values. Raises OperatorError for a scheme that no restart would provide.
+    the step from SASL to certificates would open the plain port, or lock out every client. A change
+    that admits more clients depends on every such key, which may be what protects the data instead.
+    `new` then gets the old values. Raises OperatorError for a scheme that no restart would provide.
     """
     changed, fixed = differences(old, new)
     logins = [name for name in changed.keys if name in _LOGINS]
     if not logins:
         return changed, fixed
+    pending = [name for name in fixed if not name.startswith("ssl.quorum.")]
+    before, after = required_schemes(old), required_schemes(new)
+    admits_more = before and not (after and after <= before)
     try:
         check_schemes(new, schemes)
     except OperatorError:
-        if schemes and not fixed:
+        if schemes and not any(name.startswith(_PROVIDERS) for name in pending):
             raise
     else:
-        if not any(name.startswith(_PORTS) for name in fixed):
+        if not any(admits_more or name.startswith(_PORTS) for name in pending):
             return changed, fixed
     new.take({attribute: getattr(old, attribute) for attribute in _LOGINS.values()})
     return differences(old, new)[0], (*fixed, *logins)

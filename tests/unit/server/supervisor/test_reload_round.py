@@ -74,8 +74,15 @@ def of_logins(old: dict[str, str], new: dict[str, str]) -> ReloadRound:
 
 
 def test_required_logins_are_reloaded_beside_a_key_that_needs_a_restart() -> None:
-    reload = of_logins(SASL, {"forceSync": "no"})
-    assert (reload.changed_keys, reload.needs_restart) == ((*SASL,), ("forceSync",))
+    reload = of_logins({}, SASL | {"forceSync": "no", "ssl.quorum.crl": "true"})
+    assert reload.changed_keys == (*SASL,)
+    assert reload.needs_restart == ("forceSync", "ssl.quorum.crl")
+
+
+def test_a_required_login_is_not_lifted_before_what_replaces_it() -> None:
+    reload = of_logins(SASL | {"skipACL": "yes"}, {})
+    assert (reload.changed_keys, reload.needs_restart) == ((), ("skipACL", *SASL))
+    assert of_logins(SASL, {}).changed_keys == (*SASL,)
 
 
 def test_required_logins_wait_for_the_port_or_the_plugin_that_replaces_them() -> None:
@@ -89,4 +96,4 @@ def test_required_logins_wait_for_the_port_or_the_plugin_that_replaces_them() ->
 def test_a_scheme_that_the_server_lacks_is_neither_required_nor_tried() -> None:
     for new in (LDAP, {"enforce.auth.trial": "sasl,ldap"}):
         with raises("", "ldap", list(new)[-1]):
-            of_logins({}, new)
+            of_logins({}, new | {"forceSync": "no"})
