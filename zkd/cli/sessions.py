@@ -73,8 +73,9 @@ def sessions(
 
 
 def _print_callers(known: CallerList, *, only_refused: bool, as_json: bool) -> None:
+    known = known.refused() if only_refused else known
     options.warn_of(known.warnings())
-    rows = known.refused() if only_refused else known.rows
+    rows = known.rows
     if as_json:
         options.print_json({"callers": list(map(caller_json, rows)), **known.completeness_json()})
         return

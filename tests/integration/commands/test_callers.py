@@ -59,7 +59,9 @@ def test_callers_are_listed_and_survive_a_stop_a_kill_and_a_damaged_file(
             assert listed["127.0.0.2", "cron"]["connections"] == 3
             assert listed["127.0.0.3", ""]["session"] == hex(reader.session.session)
             assert [row["user"] for row in zkd.callers("--since", "now")["callers"]] == [""]
-            assert zkd.callers("--refused")["callers"] == []
+            refused = zkd.callers("--refused")
+            assert (refused["callers"], refused["complete"]) == ([], False)
+            assert "no trial is running" in zkd("sessions", "--callers", "--refused")[1]
             table = zkd("sessions", "--callers")[0]
             assert "digest:cron" in table
             assert "\x1b" not in table

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -23,15 +24,20 @@ class CallerList:
     """The beginning of the period that was asked for; 0 for all time."""
     dropped_until_ms: int
     """A caller that was last seen at or before this time may be missing; 0 if none is."""
+    without_trial: Sequence[int] = ()
+    """In a list of refused callers, the members on which no rule is on trial."""
 
     @property
     def is_complete(self) -> bool:
-        """Whether all members have answered, and none has lost a caller of the period."""
-        return not self.replies.silent and self.dropped_until_ms < max(self.since_ms, 1)
+        """Whether no caller of the period can be missing."""
+        is_kept = self.dropped_until_ms < max(self.since_ms, 1)
+        return is_kept and not self.replies.silent and not self.without_trial
 
-    def refused(self) -> list[CallerRow]:
+    def refused(self) -> CallerList:
         """The callers that a trial would have refused in the period."""
-        return [row for row in self.rows if row.refusal and row.refused_ms >= self.since_ms]
+        rows = [row for row in self.rows if row.refusal and row.refused_ms >= self.since_ms]
+        idle = [sid for sid, answer in self.replies.answers.items() if not answer.get("has_trial")]
+        return replace(self, rows=rows, without_trial=sorted(idle))
 
     def warnings(self) -> list[str]:
         """One line for each reason why a caller may be missing, for a command's standard error."""
@@ -39,6 +45,9 @@ class CallerList:
         if self.dropped_until_ms >= max(self.since_ms, 1):
             until = stamp(self.dropped_until_ms / 1000)
             lines.append(f"warning: a member's table may lack callers last seen up to {until}")
+        for sid in self.without_trial:
+            server = f"server {sid}" if sid else "the server"
+            lines.append(f"warning: no trial is running on {server}; set its key, and reload")
         return lines
 
     def completeness_json(self) -> dict[str, Any]:
