@@ -19,7 +19,8 @@ from tests.harness.waiting import until
 from tests.harness.words import metric
 from tests.integration.conftest import RunZkd
 from zkd import testing
-from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.codec import buffer, int_, string
+from zkd.base.jute.protocol import WHY, Err, Op, Perm
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.why import explain
 
@@ -180,6 +181,18 @@ def test_the_shell_and_the_consoles_writes_name_the_limit(
         version = api.get("/znode", path=path)["stat"]["version"]
         answer = api.send("PUT", "/znode", {"data": "eHk=", "version": version}, path=path)
     assert fact in answer.json["error"]
+
+
+def test_questions_get_only_a_share_of_the_leaders_time(zookeeper: testing.Server) -> None:
+    entries = [make_acl("ip", f"10.0.{n // 250}.{n % 250}", read=True) for n in range(900)]
+    zookeeper.client().create("/large", acl=[*OPEN_ACL_UNSAFE, *entries])
+    question = string("/large") + buffer(WHY) + int_(Perm.ADMIN) + int_(0)
+    with wire.Client(zookeeper.port) as client:
+        decided = client.ask(Op.SYNC, question).data
+        until(
+            lambda: any(len(client.ask(Op.SYNC, question).data) < len(decided) for _ in range(500))
+        )
+        until(lambda: client.ask(Op.SYNC, question).data == decided)
 
 
 @pytest.mark.zookeeper(LIMITS)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import gc
 from collections import deque
 from collections.abc import Mapping
-from time import monotonic, time
+from time import monotonic, thread_time, time
 from typing import Any, Final
 
 from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS, Txn
@@ -67,6 +67,12 @@ def release_s(pinned_bytes: int, cache_bytes: int) -> float:
     return max(RELEASE_S, RELEASE_MAX_S * share)
 
 
+DRY_SHARE: Final = 0.1
+"""The share of a core for dry runs. A short question can cost as much as a write of a large ACL."""
+DRY_CREDIT_S: Final = 2.0
+"""How far ahead that share may be spent: a burst delays writes by at most 0.2 s."""
+
+
 class Validator:
     """Holds the tree against which writes are validated, and the batch of new transactions."""
 
@@ -79,6 +85,8 @@ class Validator:
         metrics: PeerMetrics,
     ) -> None:
         self._config = config
+        self._dry_paid_at = 0.0
+        """The time by which the dry runs so far are within DRY_SHARE."""
         self._log = log
         self._malformed = MalformedRequests(log)
         self.registry = registry
@@ -238,14 +246,19 @@ class Validator:
         return txn
 
     def decide(self, sync: bytes, session: int, identities: Any) -> bytes | None:
-        """Return the decision on the question of `why` in a sync; None for an ordinary sync."""
+        """Return the decision on the question of `why` in a sync; None for an ordinary sync, and
+        if such questions have used up their share of the time."""
+        if WHY not in sync or self._dry_paid_at > (now := monotonic()) + DRY_CREDIT_S:
+            return None
+        began = thread_time()
         try:
-            if WHY in sync:
-                defaults = DefaultAcls(self._config.default_acls)
-                return dry_run.decide(sync, identities, self.preparer.operations, defaults)
+            defaults = DefaultAcls(self._config.default_acls)
+            return dry_run.decide(sync, identities, self.preparer.operations, defaults)
         except DEFECTS as defect:
             self._log_defect(defect, Op.SYNC, session)
-        return None
+            return None
+        finally:
+            self._dry_paid_at = max(self._dry_paid_at, now) + (thread_time() - began) / DRY_SHARE
 
     def delete_containers(self, now: float) -> None:
         """Prepare the deletion of empty containers and expired TTL nodes."""
