@@ -6,7 +6,8 @@ may stay closed until it votes; its election port is open.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -86,14 +87,20 @@ def faults(joiner: Joiner) -> Iterator[Reason]:
 
 def still_there(old: ServerLine, timeout_s: float) -> Iterator[Reason]:
     """Yield a refusal if a member still runs whose number another server is to get."""
-    for address in old.addresses:
-        if reach(address, timeout_s).election == OPEN:
-            yield Reason(
-                "server_running",
-                f"server {old.id} is still running: port {address.election_port} of "
-                f"{address.host} is open. Stop it permanently first, because two servers with "
-                "the same ID interfere with each other",
-            )
+    for address in answering([old], timeout_s).values():
+        yield Reason(
+            "server_running",
+            f"server {old.id} is still running: port {address.election_port} of "
+            f"{address.host} is open. Stop it permanently first, because two servers with "
+            "the same ID interfere with each other",
+        )
+
+
+def answering(lines: Iterable[ServerLine], timeout_s: float) -> dict[int, PeerAddress]:
+    """Return the members that run, each with an address at which its election port is open."""
+    places = [(line.id, address) for line in lines for address in line.addresses]
+    states = _states([(address.host, address.election_port) for _, address in places], timeout_s)
+    return dict(place for place, state in zip(places, states, strict=True) if state == OPEN)
 
 
 def _does_not_serve(joiner: Joiner) -> Reason:
@@ -136,10 +143,15 @@ def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[Reason
     own = {
         port for address in old.addresses for port in (address.quorum_port, address.election_port)
     }
-    for address in new.addresses:
-        for port in (address.quorum_port, address.election_port):
-            if port not in own and _state(address.host, port, timeout_s) == OPEN:
-                yield Reason("port_in_use", f"port {port} of {address.host} is already in use")
+    ports = [
+        (address.host, port)
+        for address in new.addresses
+        for port in (address.quorum_port, address.election_port)
+        if port not in own
+    ]
+    for (host, port), state in zip(ports, _states(ports, timeout_s), strict=True):
+        if state == OPEN:
+            yield Reason("port_in_use", f"port {port} of {host} is already in use")
 
 
 def _no_election_port(number: int, reached: Reached) -> Reason:
@@ -173,11 +185,16 @@ def reach(address: PeerAddress, timeout_s: float) -> Reached:
         network.resolve(address.host)
     except OSError as error:
         return Reached(address, unknown=error.strerror or str(error))
-    election, quorum = (
-        _state(address.host, port, timeout_s)
-        for port in (address.election_port, address.quorum_port)
-    )
+    ports = [(address.host, address.election_port), (address.host, address.quorum_port)]
+    election, quorum = _states(ports, timeout_s)
     return Reached(address, election, quorum)
+
+
+def _states(ports: Sequence[tuple[str, int]], timeout_s: float) -> list[str]:
+    """Try these ports at the same time, so that all dead hosts together cost one timeout."""
+    with ThreadPoolExecutor(max(1, len(ports))) as threads:
+        tries = [threads.submit(_state, host, port, timeout_s) for host, port in ports]
+    return [attempt.result() for attempt in tries]
 
 
 def _state(host: str, port: int, timeout_s: float) -> str:

@@ -18,11 +18,11 @@ from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config, dynamic_files, properties, remembered, wildcards
 from zkd.config.derived import storage_settings
 from zkd.config.remembered import Remembered
-from zkd.config.servers import PARTICIPANT, Membership, ServerLine
+from zkd.config.servers import PARTICIPANT, Membership
 from zkd.ops.archive.recording import seal_history
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import inquire
-from zkd.ops.ensemble.joiner import OPEN, reach
+from zkd.ops.ensemble.joiner import answering
 from zkd.ops.local.server_files import require_folders
 from zkd.ops.reasons import reason_lists
 from zkd.storage.files import DirectoryLock, find_log
@@ -136,11 +136,16 @@ def recover(
         own = _in_directory(server.data_dir, server.data_log_dir)
         held = [_held(other, access) for other in others]
         rest = [other for other in old.servers if other != sid]
-        running = [other for other in rest if _runs(old.servers[other], access)]
-        refused = list(refusals(old, sid, running, own, held))
-        losses = Losses(sid, rest, running, [own, *held], refused)
-        agree(losses)
-        if refused or only_plan:
+
+        def look() -> Losses:
+            running = list(answering((old.servers[other] for other in rest), access.timeout_s))
+            refused = list(refusals(old, sid, running, own, held))
+            return Losses(sid, rest, running, [own, *held], refused)
+
+        agree(losses := look())
+        if not (losses.refused or only_plan):
+            losses = look()  # the network may have been down only briefly, or until the agreement
+        if losses.refused or only_plan:
             return losses, None
         backup = _keep(config)
         seal_history(server)
@@ -150,11 +155,6 @@ def recover(
         with recovered(server.data_dir, server.data_log_dir, storage_settings(server), renewal):
             _begin(server, config, sid, old, own)
         return losses, backup
-
-
-def _runs(line: ServerLine, access: Access) -> bool:
-    """Whether a member's election port is open at one of its addresses."""
-    return any(reach(address, access.timeout_s).election == OPEN for address in line.addresses)
 
 
 def _held(place: str, access: Access) -> Held:
