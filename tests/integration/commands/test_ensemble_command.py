@@ -11,6 +11,7 @@ import pytest
 
 from tests.harness.ensemble import Ensemble, copy_data, lines
 from tests.harness.errors import assert_fails
+from tests.harness.process_tree import still
 from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.commands.members import members
@@ -39,6 +40,35 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
             False,
             0,
         )
+
+
+def test_an_observer_that_serves_shows_a_quorum_only_by_a_sync(run_zkd: RunZkd) -> None:
+    """The voter's client port is silent twice. The observer keeps its clients for a minute."""
+    patient = {"election.wait": "60s", "syncLimit": 300, "standaloneEnabled": "false"}
+    with Ensemble(1, 1, **patient) as ensemble:
+        voter, observer = ensemble.servers.values()
+
+        def quorum_and_serving() -> tuple[bool, list[bool]]:
+            command = ("ensemble", f"{observer.hosts},{voter.hosts}", "--json", "-t", "1s")
+            found = json.loads(run_zkd(*command)[1])
+            return found["quorum"], [member["serving"] for member in found["members"]]
+
+        with still(voter, *(name for name in voter.pids() if name.startswith("frontend"))):
+            until(lambda: quorum_and_serving() == (True, [False, True]))
+        with still(voter):
+            until(lambda: quorum_and_serving() == (False, [False, True]))
+
+
+def test_a_standalone_server_beside_members_is_a_problem(run_zkd: RunZkd) -> None:
+    with Ensemble(1, standaloneEnabled="false") as ensemble, testing.server() as alone:
+        both = f"{ensemble.servers[1].hosts},{alone.hosts}"
+        status, text = run_zkd("status", both, "--json")
+        of_member, of_alone = (one["problems_codes"] for one in json.loads(text)["servers"])
+        assert (status, "standalone_among_members" in of_alone) == (1, True), text
+        assert "standalone_among_members" not in of_member
+        status, text = run_zkd("doctor", both, "--json")
+        assert (status, "standalone_among_members" in text) == (1, True), text
+        assert "standalone_among_members" not in run_zkd("status", alone.hosts, "--json")[1]
 
 
 @pytest.mark.parametrize("is_observer", [False, True])

@@ -19,7 +19,7 @@ from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.examination import examine_members
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import strength_of
-from zkd.ops.ensemble.survey import survey
+from zkd.ops.ensemble.survey import find_witness, survey
 from zkd.telemetry.status.problems import Problem
 
 
@@ -58,6 +58,7 @@ def status(target: Target, as_json: bool) -> None:
     all problems are printed below the table. A leader with leaderServes=no does not count.
     """
     surveyed = survey(target.server, target)
+    find_witness(surveyed, target)
     found = examine_members(target, surveyed)
     if as_json:
         options.print_json(as_object(surveyed) | {"problems": found.problems_json()})
@@ -156,17 +157,14 @@ def summary(ensemble: Survey) -> str:
     voters = [line.id for line in ensemble.membership.voters()]
     serving = len(working.intersection(voters))
     strength = strength_of(ensemble.membership, working)
-    if strength.spare < 0 and (witness := _witness(ensemble)) is not None:
+    if ensemble.witness is not None:
         return (
-            f"{serving} of {len(voters)} voters respond and are serving. Server {witness.id} is "
-            "serving, so a quorum exists, but this command did not reach all of it"
+            f"{serving} of {len(voters)} voters respond and are serving. Server {ensemble.witness} "
+            "has completed a sync, so a quorum exists, but this command did not reach all of it"
         )
+    if strength.spare < 0 and working:
+        return f"{serving} of {len(voters)} voters are serving, and no member confirms a quorum"
     return f"{serving} of {len(voters)} voters are serving: {strength.lost}"
-
-
-def _witness(ensemble: Survey) -> MemberInfo | None:
-    """A member that accepts writes, which it does only while its leader has a quorum."""
-    return next((member for member in ensemble.members if member.status.usable), None)
 
 
 def as_object(ensemble: Survey) -> dict[str, Any]:
@@ -176,7 +174,7 @@ def as_object(ensemble: Survey) -> dict[str, Any]:
         "version": f"{ensemble.membership.version:x}",
         "current": ensemble.current,
         "may_be_lost": max(0, spare) if ensemble.membership.servers else 0,
-        "quorum": _witness(ensemble) is not None
+        "quorum": spare >= 0 or ensemble.witness is not None
         if ensemble.membership.servers
         else ensemble.members[0].status.usable,
         "members": [member.as_object() for member in ensemble.members],

@@ -30,14 +30,15 @@ _PASSING: Final = frozenset(
 
 def awaited(target: Target, wait_s: float) -> Examined:
     """Return `checked` of the target's servers. A data directory leads to an address only when its
-    server has started, so `wait_s` covers that, too. Raises OperatorError."""
+    server has started, and a starting server can look like another one at its port. `wait_s` covers
+    that, too. Raises OperatorError."""
     end = time.monotonic() + wait_s
     while True:
         try:
             servers = target.addresses
-        except OperatorError:
+        except OperatorError as error:
             is_directory = target.data is not None or (target.path and on_disk.is_dir(target.path))
-            if not is_directory or time.monotonic() >= end:
+            if not (is_directory or error.code == "other_server") or time.monotonic() >= end:
                 raise
             time.sleep(LOOK_AGAIN_S)
             target = replace(target)  # without what it has cached

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config.servers import Membership, parse_membership
@@ -25,7 +25,16 @@ from zkd.ops.ensemble.reports import QUESTION, MemberReport, joined, of_replies,
 from zkd.ops.ensemble.verdict import Verdict, judge
 from zkd.ops.local.listeners import is_this_host
 from zkd.ops.local.members import Replies, ask
-from zkd.telemetry.status.problems import Problem
+from zkd.telemetry.status.problems import CRITICAL, Problem
+
+_MEMBER_ROLES: Final = ("leader", "follower", "observer", "looking")
+_STRAY: Final = Problem(
+    CRITICAL,
+    "standalone_among_members",
+    "This server is standalone, so its clients see other data than the clients of the members.",
+    "If it should be a member, give it the server lines and start it empty.",
+    "machine-replaced",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +64,11 @@ def examine(target: Target, statuses: Sequence[ServerStatus]) -> Examined:
         read = [_read(target, status) for status in statuses]
         replies, asked_at = asking.result()
     _identify(target, statuses, replies, asked_at)
+    if any(report.role in _MEMBER_ROLES for report in read):
+        read = [
+            replace(one, problems=[_STRAY, *one.problems]) if one.role == "standalone" else one
+            for one in read
+        ]
     return _judged(statuses, read, replies, _membership(replies))
 
 

@@ -112,12 +112,14 @@ def short_version(text: str) -> str:
 class Survey:
     """The members, ordered by ID, and the configuration that names them. `current`: whether a
     running server reported the configuration; a file's may be old. `given`: the addresses through
-    which the members were found."""
+    which the members were found. `witness`: a member that has shown a quorum to exist, although
+    too few voters have answered."""
 
     membership: Membership
     members: list[MemberInfo]
     current: bool = True
     given: tuple[str, ...] = ()
+    witness: int | None = None
 
     @property
     def leader(self) -> MemberInfo | None:

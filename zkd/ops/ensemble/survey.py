@@ -20,6 +20,7 @@ from zkd.ops.client.addresses import address_of, joined, split
 from zkd.ops.client.server_status import ServerStatus, inquire, inquire_all
 from zkd.ops.client.words import ask, parse_srvr
 from zkd.ops.ensemble.member import MemberInfo, Survey
+from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.local import listeners
 from zkd.ops.local.members import ask as ask_members
 from zkd.telemetry.status.health import lag
@@ -104,6 +105,32 @@ def asked_again(ensemble: Survey, access: Access) -> Survey:
     refreshed = replace(ensemble, members=members)
     _compare_with_leader(refreshed, access)
     return refreshed
+
+
+def find_witness(ensemble: Survey, access: Access) -> None:
+    """Set `witness` if too few voters have answered, but a member completes a `sync`.
+
+    That a member serves proves no quorum: it keeps its clients for some seconds without a leader.
+    Its status is also as old as the wait for the silent voters, so it is renewed first.
+    """
+    from zkd.ops.client.session import ZkError
+
+    if not ensemble.membership.servers:
+        return
+    if strength_of(ensemble.membership, ensemble.working()).spare >= 0:
+        return
+    usable = [member for member in ensemble.members if member.status.usable]
+    statuses = _Asking(access).all([member.status.server for member in usable])
+    for member, status in zip(usable, statuses, strict=True):
+        member.status = status
+    if (asked := next((member for member in usable if member.status.usable), None)) is None:
+        return
+    with (
+        suppress(ZkError, OperatorError),
+        session(asked.status.server, access, access.timeout_s) as client,
+    ):
+        client.sync("/")
+        ensemble.witness = asked.id
 
 
 def asked_alone(line: ServerLine, ensemble: Survey, access: Access) -> MemberInfo:

@@ -7,12 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.errors import raises
 from tests.harness.words import SRVR, answering
+from zkd.base.errors import OperatorError
 from zkd.ops.backup.status import BACKUP, record_failure
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.target import Target
-from zkd.ops.diagnosis.checkup import checked
+from zkd.ops.diagnosis.checkup import awaited, checked
 from zkd.ops.diagnosis.readings import Reading, ServerReader
+from zkd.ops.local import listeners
 from zkd.ops.local.symptoms import read_symptoms
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.problems import Symptoms, problems
@@ -25,6 +28,26 @@ def status_with(local: Symptoms, srvr: str, monkeypatch: pytest.MonkeyPatch) -> 
     with answering({"srvr": srvr}) as address:
         (status,) = checked(Target(given=address), [address]).statuses
     return status
+
+
+@pytest.mark.system
+def test_a_wait_covers_a_server_that_has_only_its_port_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusals = [OperatorError("not yet", code="other_server")] * 3
+
+    def require_own(*_: object) -> None:
+        if refusals:
+            raise refusals.pop()
+
+    monkeypatch.setattr(listeners, "require_own", require_own)
+    with answering({"srvr": SRVR}) as address:
+        config = tmp_path / "zoo.cfg"
+        port = address.rpartition(":")[2]
+        config.write_text(f"dataDir={tmp_path}\nclientPortAddress=127.0.0.1\nclientPort={port}\n")
+        with raises("other_server"):
+            awaited(Target(given=str(config)), 0)
+        assert awaited(Target(given=str(config)), 60).statuses[0].serving
 
 
 def test_a_new_reading_reaches_the_status(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -112,12 +112,16 @@ def test_a_member_that_does_not_answer_has_a_line_and_a_reason() -> None:
     assert [one["serving"] for one in as_object(found)["members"]] == [True, True, False]
 
 
-def test_a_member_that_serves_proves_a_quorum() -> None:
+def test_only_a_witness_proves_a_quorum_of_silent_voters() -> None:
     other = ServerStatus("a:2181", error="specify the address of server 2", other_id=1)
     found = ensemble(answered("a:2181", "follower"), other, other)
     assert row(found.members[1])[TITLES.index("Role")] == "not queried"
+    assert re.findall(r"\d+", remarks(found)[-1]) == ["1", "3"]
+    assert not as_object(found)["quorum"]
+    found.witness = 1
     assert re.findall(r"\d+", remarks(found)[-1]) == ["1", "3", "1"], "the last is the witness"
     assert as_object(found)["quorum"]
+    found.witness = None
     found.members[0].status = ServerStatus("a:2181", error="Connection refused")
     assert re.findall(r"\d+", remarks(found)[-1]) == ["0", "3"]
     assert not as_object(found)["quorum"]
