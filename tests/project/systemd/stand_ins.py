@@ -2,7 +2,7 @@
 
 `systemctl start|stop|restart|reload zkd` and `journalctl -u zkd` do for one server with the
 configuration /etc/zkd/zoo.cfg what the service does: a start returns when the server serves, and a
-reload when the server has logged it.
+reload when the server has logged it. `--no-block`, `enable --now` and `disable --now` work too.
 `ssh zk2 COMMAND` runs the command here, and `systemctl` in it is about the server with the
 configuration /etc/zkd/zk2.cfg. `pip` writes its arguments to /var/tmp/pip.log and installs nothing.
 """
@@ -13,6 +13,9 @@ import sys
 from pathlib import Path
 
 _SYSTEMCTL = r"""#!/bin/bash
+[ "$2" = --no-block ] && { no_block=1; set -- "$1" "$3"; }
+[ "$1 $2" = "disable --now" ] && set -- stop "$3"
+[ "$1 $2" = "enable --now" ] && set -- start "$3"
 action=$1 config=/etc/zkd/${ZKD_HOST:-zoo}.cfg pid=/var/tmp/${ZKD_HOST:-zkd}.pid
 [ "$2" = zkd ] || { echo "there is only zkd here, not $2"; exit 1; }
 reloads() { grep -cE 'reload\.(done|refused|needs_restart)' /var/tmp/${ZKD_HOST:-zkd}.log; }
@@ -28,6 +31,7 @@ case $action in
   start | restart)
     zkd serve $config >> /var/tmp/${ZKD_HOST:-zkd}.log 2>&1 &
     echo $! > $pid
+    [ "$no_block" ] && exit 0
     zkd status $config --wait 30 > $pid.status || { cat $pid.status; exit 1; } ;;
 esac
 """

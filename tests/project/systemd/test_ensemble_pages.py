@@ -144,6 +144,7 @@ def test_disaster_recovery(tmp_path: Path) -> None:
 
 # ---- docs/regions.md: on three voters and two observers
 
+FAIL_OVER, BRING_BACK = "Fail over to another region", "Bring the old region back"
 TWO_REGIONS = r"""
 mkdir -p /etc/zkd /srv/bin
 cat > /srv/bin/ssh <<'END'
@@ -177,4 +178,7 @@ zkd status -s zk1,zk2,zk3,zk4,zk5 --wait 120
 
 @pytest.mark.suite("operation")
 def test_regions(tmp_path: Path) -> None:
-    follow_here("regions.md", tmp_path, TWO_REGIONS)
+    """tests/integration/ensembles/test_moving_and_failing_over.py types the fail-over."""
+    every = steps(ROOT / "docs" / "regions.md")
+    chosen = [step for step in every if step.section not in (FAIL_OVER, BRING_BACK)]
+    follow_here("regions.md", tmp_path, TWO_REGIONS, chosen=chosen)

@@ -21,9 +21,10 @@ from zkd.base.ensemble_identity import EPOCH_JUMP, EnsembleIdentity
 from zkd.base.jute import txn
 from zkd.base.jute.codec import int_, string
 from zkd.base.jute.protocol import Op
+from zkd.base.session_key import SessionKey
 from zkd.ops.archive.names import SegmentFile
 from zkd.plugins.trees import open_current
-from zkd.storage import identity
+from zkd.storage import identity, session_key
 from zkd.storage.apache.log_file import read_txn_log, write_txn_log
 from zkd.storage.engine import Engine
 from zkd.storage.errors import LogBehind
@@ -146,6 +147,16 @@ def test_a_restore_from_another_ensemble_names_the_fork_command(
     assert related(identity.read(DATA), OWN) is False
     assert zkd("restore", "zkd-data/tree-2.db", "zoo.cfg", "--replace") == 0
     assert "fork" not in capsys.readouterr().out.replace(str(Path.cwd()), "")
+
+
+def test_a_fork_keeps_the_session_key_only_with_the_sessions() -> None:
+    Path("zoo.cfg").write_text(f"dataDir={DATA}\nclientPort=1\n")
+    key = SessionKey(session_key.new_secret(), in_use=True)
+    session_key.write(DATA, key)
+    assert zkd("ensemble", "fork", "zoo.cfg", "--keep-sessions") == 0
+    assert session_key.read(DATA) == key
+    assert zkd("ensemble", "fork", "zoo.cfg") == 0
+    assert session_key.read(DATA) == SessionKey()
 
 
 def test_a_server_that_has_started_empty_takes_any_snapshot() -> None:

@@ -41,7 +41,8 @@ def recover(
 
     Run this on the server with the highest zxid. Stop that server first, and pass its CONFIG as
     SERVER. The command refuses if this server and the running members together form a majority. It
-    also refuses if another server has later transactions.
+    checks that before and after the confirmation, and waits up to --timeout each time. It also
+    refuses if a server that --also names has later transactions.
 
     Writes that the lost servers acknowledged after the time shown are lost. The ensemble gets a new
     ID and higher zxids, and all sessions are closed. The old configuration is kept next to the new
@@ -73,19 +74,25 @@ def recover(
 
 @click.command()
 @options.server()
+@options.keep_sessions(
+    "Keep the session key, so that clients of the original can move to the copy."
+)
 @options.as_json()
 @rights.private()
-def fork(target: Target, as_json: bool) -> None:
+def fork(target: Target, keep_sessions: bool, as_json: bool) -> None:
     """Turn a copy of a data directory into an independent ensemble.
 
     Run this before the copy is first started, and pass the copy's CONFIG as SERVER. If several
     copies are to form one ensemble, run it on each copy. The copy keeps its znodes, forgets the
     members of the original, and gets a new ensemble ID when it starts serving.
+
+    With --keep-sessions, whoever can read the copy's files can compute the passwords of the
+    original's sessions. Do not use that option for a test system.
     """
     server = _named_server(target)
     require_folders(server)
     seal_history(server)
-    before = fork_data(server.data_dir, server.data_log_dir)
+    before = fork_data(server.data_dir, server.data_log_dir, keep_key=keep_sessions)
     members = sorted(server.listed.servers) if server.distributed else []
     report = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
     unnamed = (
@@ -129,7 +136,7 @@ def _tell_next(losses: Losses, config: Path, backup: Path) -> None:
         f"server {losses.server} is now the only member; the old configuration is in {backup}",
         f"1. never start the other servers ({lost}) with their old configuration or data",
         f"2. start this server: zkd serve {config}, or its service",
-        "3. add the other servers with empty data directories, one at a time: see `zkd ensemble "
-        "add --help`; this requires reconfigEnabled=true",
+        "3. add the other servers with empty data directories: give all servers the same server "
+        "lines, or use `zkd ensemble add`, which requires reconfigEnabled=true",
     ):
         click.echo(printable(text))

@@ -24,9 +24,10 @@ from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.replay import replayer
 
 
-def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
+def fork(data_dir: Path, log_dir: Path, *, keep_key: bool = False) -> EnsembleIdentity:
     """Give a stopped server's data a new ensemble ID as an independent copy, and remove its list of
-    members and its session key. Returns the previous identity. Raises OperatorError."""
+    members and, unless `keep_key`, its session key. Returns the previous identity. Raises
+    OperatorError."""
     path = find_log(log_dir)
     if not on_disk.exists(path):
         mend = "first copy the dataDir and dataLogDir of the original server there"
@@ -42,7 +43,8 @@ def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
         identity.write(data_dir, before.forked(epoch))
         with writing(data_dir):
             (data_dir / MEMBERS_NAME).unlink(missing_ok=True)
-            session_key.discard(data_dir)
+            if not keep_key:
+                session_key.discard(data_dir)
             sync_folder(data_dir)
     for folder in {data_dir, log_dir}:
         give_to_owner(folder)
