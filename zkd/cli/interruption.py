@@ -39,7 +39,6 @@ _STATE: Final = {
     "undo": "nothing is written before the confirmation; later writes remain, so repeat the "
     "command to finish; if it has --at, give that a zxid or a time, not an age",
     "migrate": "a switch may have left the server stopped; repeat the command to finish",
-    "tls withdraw": "the trust store is either unchanged or lacks the CA",
     "snapshot": "no incomplete snapshot was kept",
     "leader move": _MAY_TAKE_EFFECT,
     **{f"ensemble {verb}": _MAY_TAKE_EFFECT for verb in _CHANGES_OF_MEMBERS},

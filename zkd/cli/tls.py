@@ -20,8 +20,8 @@ from zkd.config.tls.ca_directory import CA_CERTIFICATE, CA_KEY
 from zkd.config.tls.examine import TlsFinding
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.secured.directory import certificates_in
+from zkd.ops.ensemble.withdrawal import of_cas
 from zkd.ops.local.service_files import store_findings
-from zkd.ops.local.withdrawal import of_cas
 
 _DAY_S = 86400
 _DIRECTORY = click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
@@ -114,7 +114,6 @@ def withdraw(trust_store: Path, ca_file: Path, as_json: bool, **check: Any) -> N
 
     The command first asks the server on this host who still uses a certificate from that CA. If a
     caller or a member does, or if a member does not answer, the command needs a confirmation.
-    --plan also works with a TRUST_STORE of another format.
     """
     cas = ca_directory.cas_in(ca_file)
     if not check["plan"] and ca_directory.without(trust_store, cas) is None:

@@ -18,16 +18,9 @@ from zkd.base.sasl import digest
 from zkd.base.sasl import users as file_of_users
 from zkd.base.system import textfiles
 from zkd.cli import options, terminal, withdrawal
-from zkd.ops.local.withdrawal import of_password
+from zkd.ops.ensemble.withdrawal import of_password
 
 CLIENTS, SERVERS = "clients", "servers"
-
-_DROPPED = {
-    CLIENTS: "the previous password is no longer valid: a client that uses it stays connected, but "
-    "loses its session and its locks when it next connects, as after a server's restart",
-    SERVERS: "the previous password is no longer valid: members with different files stay "
-    "connected, but cannot join each other after a restart or an election",
-}
 
 _file = click.argument("file", metavar="FILE", type=options.FILE)
 _user = options.together(
@@ -66,8 +59,9 @@ def add(file: Path, name: str, group: str, as_json: bool, keep_old: bool) -> Non
         text += "; the old password is valid until `zkd users remove --old`"
     options.print_result(as_json, {"name": name, "group": group, "added": not existed}, text)
     if dropped:
-        terminal.warn(_DROPPED[group])
-        terminal.warn("to rotate instead, set it again, then set the new password with --keep-old")
+        harm = "loses its session and its locks" if group == CLIENTS else "cannot join the others"
+        terminal.warn(f"when a holder of the previous password next connects, it {harm}")
+        terminal.warn("to rotate instead, set that password again, then this one with --keep-old")
 
 
 @users.command()

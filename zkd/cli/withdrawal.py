@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import itemgetter
 from typing import Final
 
 from zkd.base.errors import OperatorError
@@ -11,11 +10,8 @@ from zkd.cli import options, terminal
 from zkd.cli.tables import show
 from zkd.ops.archive.history import Moment
 from zkd.ops.client.target import Target
+from zkd.ops.ensemble.withdrawal import RemainingUse
 from zkd.ops.local.callers import caller_json
-from zkd.ops.local.withdrawal import RemainingUse
-
-_SHOWN: Final = ("address", "scheme", "user", "connected", "last_seen")
-_cells: Final = itemgetter(*_SHOWN)
 
 check_options: Final = options.together(
     # The default covers a weekly job.
@@ -41,7 +37,9 @@ def withdraw(
         options.print_json(vars(use) | {"callers": callers})
     else:
         if callers:
-            show([name.replace("_", " ").capitalize() for name in _SHOWN], map(_cells, callers))
+            fields = ("address", "scheme", "user", "connected", "last_seen")
+            cells = ([caller[name] for name in fields] for caller in callers)
+            show(("Address", "Scheme", "User", "Connected", "Last seen"), cells)
         for line in use.obstacles if is_blocked else ["no member or recorded caller needs it"]:
             terminal.say(line)
         for line in use.unchecked:

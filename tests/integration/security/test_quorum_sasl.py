@@ -89,10 +89,15 @@ def secrets(
 ) -> Iterator[tuple[Path, dict[str, str]]]:
     """A JAAS file for all members, and what else they need to be told."""
     jaas = tmp_path / "jaas.conf"
-    if request.param == "DIGEST-MD5":
+    if request.param != "GSSAPI":
+        more = {}
+        if request.param == "two passwords":  # only zkd reads this file
+            more["sasl.users"] = str(tmp_path / "users.yaml")
+            member = {"password": "new", "old_password": "shared"}
+            users.write(tmp_path / "users.yaml", {"servers": {"member": member}})
         jaas.write_text(DIGEST)
         with environment({"JAVA_TOOL_OPTIONS": f"-Djava.security.auth.login.config={jaas}"}):
-            yield jaas, {}
+            yield jaas, more
         return
     principal = "zkquorum/127.0.0.1"
     with ExitStack() as stack:
@@ -109,7 +114,7 @@ def secrets(
 @pytest.mark.needs("kerberos")
 @pytest.mark.suite("ensembles")
 @pytest.mark.needs("apache")
-@pytest.mark.parametrize("secrets", ["DIGEST-MD5", "GSSAPI"], indirect=True)
+@pytest.mark.parametrize("secrets", ["DIGEST-MD5", "two passwords", "GSSAPI"], indirect=True)
 def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
     """Each kind leads the other once, and logs in at it on both ports."""
     jaas, more = secrets

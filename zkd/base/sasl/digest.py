@@ -7,10 +7,7 @@
 What is kept of a password is `Keys`, md5(user:realm:password): enough to log in and to check a
 login, useless for another realm. Only the quality of protection `auth` is offered: what follows the
 login is not protected by it, so use TLS where others can write to the network.
-
-A member with two passwords cannot know which of them the other member has. It sends `response` for
-the old one, and adds `zkd-response` for the new one. Other implementations ignore that directive.
-
+A member with two passwords proves both (docs/development/quorum-protocol.md, 15.1).
 Sources: RFC 2831 section 2.1; for names and realms util/SecurityUtils.java of Apache ZooKeeper.
 """
 

@@ -169,8 +169,7 @@ def set_password(
 
 def keys_of(path: Path, group: str, name: str) -> Keys:
     """Return the hashes of a user's passwords. Raises OperatorError if there is no such user."""
-    keys = read(path).groups[group].get(name)
-    if keys is None:
+    if (keys := read(path).groups[group].get(name)) is None:
         raise OperatorError(f"there is no {name} in {group}", str(path), code="unknown_user")
     return keys
 

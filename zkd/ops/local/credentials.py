@@ -1,4 +1,4 @@
-"""What a member reports about its passwords and certificates, for zkd/ops/local/withdrawal.py."""
+"""What a member reports about its passwords and certificates (zkd/ops/ensemble/withdrawal.py)."""
 
 from __future__ import annotations
 

@@ -120,8 +120,7 @@ def extend(
     days: int,
     settings_file: Path | None = None,
 ) -> Written:
-    """Write the members and users that an existing ensemble directory does not have, and update
-    the copies of its ca.pem and its users file.
+    """Write the members and users that an ensemble directory lacks, and update its copies.
 
     `settings_file` replaces the further settings of all members."""
     source = directory / names.TEMPLATE
