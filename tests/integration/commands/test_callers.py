@@ -126,9 +126,13 @@ def test_a_million_callers_stay_within_the_bound(capsys: pytest.CaptureFixture[s
                 for _ in range(LOGINS_MAX):
                     assert client.next().err == 0
                 client.close()
+            present.call(wire.PING)
         return int(admin.memory_info().rss)
 
-    with Server({"forceSync": "no"}) as server, logged_in(server, "present", "127.0.0.2"):
+    with (
+        Server({"forceSync": "no"}) as server,
+        logged_in(server, "present", "127.0.0.2") as present,
+    ):
         zkd, admin = Zkd(capsys, server.config), psutil.Process(server.pids()["admin"])
         for _ in range(2):
             logged_in(server, "cron", "127.0.0.2").close()
@@ -141,4 +145,4 @@ def test_a_million_callers_stay_within_the_bound(capsys: pytest.CaptureFixture[s
         assert last - full <= budget.CALLERS.most
         assert not listed["complete"]
         assert listed["127.0.0.2", "cron"]["connections"] == 2
-        assert listed["127.0.0.2", "present"]["connections"] == 1
+        assert listed["127.0.0.2", "present"]["connected"] == 1
