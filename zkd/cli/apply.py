@@ -72,6 +72,8 @@ def apply(
         with bar(as_json) as progress:
             drift.find(progress)
         applier, asks = Applier(drift, longest_request(target)), not (plan or yes)
+        if drift.changes:
+            applier.try_acls(only_unusual=plan)
         for change in drift.changes if asks or not as_json else ():
             click.echo("\n    ".join(_lines(change)), err=asks)
         for reason, (count, first) in drift.notes.items():
@@ -99,10 +101,7 @@ def _write(applier: Applier, as_json: bool) -> list[str]:
         with bar(as_json) as progress:
             applier.write(progress)
     except ZkError as error:
-        cause = (
-            "enable each scheme on the servers" if error.name == "invalid_acl" else "fix the cause"
-        )
-        steps = [f"{cause}, and repeat the command to finish", *applier.undo_commands()]
+        steps = ["fix the cause, and repeat the command to finish", *applier.undo_commands()]
         mend = "; to revert it: ".join(steps)
         what = f"the file may be partly applied: {explain(error)}"
         raise OperatorError(what, "", mend, code=error.name) from None

@@ -343,12 +343,22 @@ def test_an_application_may_create_and_delete_znodes_meanwhile(
     assert (site.users("/jobs/late"), site.users("/jobs/lock")) == ({"ops"}, {"anyone"})
 
 
+def test_an_acl_that_the_server_rejects_stops_a_run_before_it_writes(site: Site) -> None:
+    site.create("/a")
+    for entry_, in_plan in (("wrld:anyone:r", True), ("sasl:app:r", False)):
+        site.declare("~/a: {data: new}", f'~/b: {{acl: "{entry_},{OPS}"}}')
+        site.assert_refused("invalid_acl", "znodes.yaml:3", entry_[:4])
+        assert site.apply("--plan")[0] == (2 if in_plan else 1)
+
+
 def test_a_failed_run_can_be_undone(site: Site) -> None:
     site.create("/a")
+    site.declare("~: {quota: {znodes: 2}}")
+    site.json("--yes")
     before = site.values()
-    site.declare(f'~: {{subtree_acl: "{OPS}"}}', f'~/b: {{acl: "unknown:x:r,{OPS}"}}')
+    site.declare(f'~: {{subtree_acl: "{OPS}"}}', "~/b: {}")
     result = site.apply("--yes")
-    assert_fails(result, "invalid_acl", "scheme", "zkd undo")
+    assert_fails(result, "quota_exceeded", "zkd undo")
     assert site.values() != before
     site.undo({"undo": [result[1][result[1].index("zkd undo") :].splitlines()[0]]})
     assert site.values() == before
