@@ -78,6 +78,9 @@ def remove(file: Path, name: str, group: str, as_json: bool, old: bool, **check:
     if not old:
         if check["plan"] or check["target"].is_named:
             raise click.UsageError("--plan and --server require --old")
+        if file_of_users.has_old(file, group, name) and not check["yes"]:
+            mend = "to end the rotation, add --old; to remove the user, add --yes"
+            options.confirm(f"{name} has two passwords. Remove the user with both?", mend)
         file_of_users.remove(file, group, name)
         options.print_result(as_json, result, f"removed {name} from {group} of {file}")
     elif (keys := file_of_users.keys_of(file, group, name))[digest.OLD]:

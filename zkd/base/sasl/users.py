@@ -147,10 +147,13 @@ def set_password(
     data = document(path) if on_disk.exists(path) else {}
     members = data[group] = data.get(group) or {}
     entry = members.pop(name, None)
+    if keep_old and entry is None:
+        mend = "check the name and --for-servers; a new user needs no --keep-old"
+        raise OperatorError(f"there is no {name} in {group}", str(path), mend, code="unknown_user")
     try:
         valid = _keys(name, entry, group, path)
     except OperatorError:
-        if keep_old and entry is not None:
+        if keep_old:
             raise
         valid = ()  # a new user, or an invalid entry that this call repairs
     new = digest.keys(name, GROUPS[group].realm, ask())
@@ -165,6 +168,12 @@ def set_password(
     members[name] = {"ha1": _text(new)} | ({f"{_OLD}ha1": _text(old)} if old else {})
     write(path, data)
     return entry is not None, not {*valid} <= {*new, *old}, bool(old)
+
+
+def has_old(path: Path, group: str, name: str) -> bool:
+    """Return whether a user's entry has an old password, valid or not. Raises OperatorError."""
+    entry = (document(path).get(group) or {}).get(name)
+    return isinstance(entry, dict) and bool(entry.get(f"{_OLD}ha1") or entry.get(f"{_OLD}password"))
 
 
 def keys_of(path: Path, group: str, name: str) -> Keys:

@@ -108,6 +108,7 @@ def test_an_invalid_entry_is_refused_and_only_a_plain_add_replaces_it(file, entr
 
 
 def test_keep_old_can_be_repeated_and_drops_no_password(file: Path) -> None:
+    add(file, "one")
     assert "--old" not in add(file, "one", "--keep-old").output
     for options in (["--keep-old"], ["--keep-old"], []):
         said = add(file, "two", *options)
@@ -132,3 +133,16 @@ def test_a_plain_change_ends_both_passwords(file: Path) -> None:
     add(file, "two", "--keep-old")
     assert "--keep-old" in add(file, "three").stderr
     assert valid(file) == hashes("three")
+
+
+def test_a_slip_in_a_rotation_adds_and_removes_no_user(file: Path) -> None:
+    add(file, "one")
+    with raises("unknown_user", "servers"):
+        add(file, "two", "--keep-old", "--for-servers")
+    add(file, "two", "--keep-old")
+    remove = ["users", "remove", str(file), "ann"]
+    with raises("confirmation_required", "--old"):
+        CliRunner().invoke(zkd, remove, catch_exceptions=False)
+    assert valid(file) == hashes("two one")
+    assert CliRunner().invoke(zkd, [*remove, "--yes"]).exit_code == 0
+    assert "ann" not in file.read_text()
