@@ -79,14 +79,14 @@ def _print_callers(known: CallerList, *, only_refused: bool, as_json: bool) -> N
     if as_json:
         options.print_json({"callers": list(map(caller_json, rows)), **known.completeness_json()})
         return
-    titles = ["Address", "Login", "Connected", "Last seen", "Credential", "Issuer", "Refusal"]
-    show(titles, map(_caller_cells, rows))
+    seen = ("Connected", "Connects", "Last seen")
+    show(["Address", "Login", *seen, "Credential", "Issuer", "Refusal"], map(_caller_cells, rows))
 
 
 def _caller_cells(row: CallerRow) -> list[str]:
     age = duration(max(0, time.time() * 1000 - row.last_seen_ms))
     login = f"{row.scheme}:{row.user}" if row.scheme else "none"
-    seen = (str(row.connected), "now" if row.connected else f"{age} ago")
+    seen = (str(row.connected), str(row.connections), "now" if row.connected else f"{age} ago")
     return [row.address, login, *seen, row.credential or "-", row.issuer or "-", row.refusal or "-"]
 
 

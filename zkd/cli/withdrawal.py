@@ -37,9 +37,9 @@ def withdraw(
         options.print_json(vars(use) | {"callers": callers})
     else:
         if callers:
-            fields = ("address", "scheme", "user", "connected", "last_seen")
+            fields = ("address", "scheme", "user", "connected", "last_seen", "issuer")
             cells = ([caller[name] for name in fields] for caller in callers)
-            show(("Address", "Scheme", "User", "Connected", "Last seen"), cells)
+            show(("Address", "Scheme", "User", "Connected", "Last seen", "Issuer"), cells)
         for line in use.obstacles if is_blocked else ["no member or recorded caller needs it"]:
             terminal.say(line)
         for line in use.unchecked:
