@@ -345,7 +345,7 @@ def test_an_application_may_create_and_delete_znodes_meanwhile(
 
 def test_an_acl_that_the_server_rejects_stops_a_run_before_it_writes(site: Site) -> None:
     site.create("/a")
-    for entry_, in_plan in (("wrld:anyone:r", True), ("sasl:app:r", False)):
+    for entry_, in_plan in (("wrld:anyone:r", True), ("x509:CN=app:r", False)):
         site.declare("~/a: {data: new}", f'~/b: {{acl: "{entry_},{OPS}"}}')
         site.assert_refused("invalid_acl", "znodes.yaml:3", entry_[:4])
         assert site.apply("--plan")[0] == (2 if in_plan else 1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from uuid import uuid4
@@ -11,6 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err, Perm
 from zkd.base.jute.records import ACL, WORLD_ALL, Id
 from zkd.config.declaration import LIMITS
+from zkd.ops.client.session import ZkError
 from zkd.ops.client.subtree.drift import Drift
 from zkd.ops.client.subtree.importing import require_size
 from zkd.ops.client.subtree.lines import SubtreeZnode
@@ -33,24 +35,29 @@ class Applier:
             require_size(self._znode(path), ROOT, max_request, declared.where)
 
     def try_acls(self, *, only_unusual: bool) -> None:
-        """Raise OperatorError if the server rejects an ACL of the file. A server validates an ACL
-        before it looks for the znode, so setting it on a missing znode changes nothing. That still
-        uses a zxid, so a plan tries `only_unusual` schemes. Raises ZkError."""
+        """Raise OperatorError if the server rejects an ACL of the file. Each attempt uses a zxid,
+        so a plan tries `only_unusual` schemes. Raises ZkError."""
         znodes = self._file.znodes.values()
         lines = {acl: one.where for one in znodes for acl in (one.acl, one.subtree_acl) if acl}
         for acl, where in lines.items():
             schemes = {scheme or "" for _, scheme, _ in acls.parse(acl)}
             if only_unusual and schemes <= {"world", *BUILT_IN}:
                 continue
-            missing = [f"/zkd-apply-{uuid4()}"]
-            errors = self._client.set_acl_of_many(missing, self._acl(acls.parse(acl)))
-            if any(error.code == Err.INVALID_ACL for error in errors):
-                what = (
-                    f"the server rejects this ACL, whose schemes are {', '.join(sorted(schemes))}"
-                )
+            if patient(self._client, partial(self._is_rejected, acl)):
+                what = f"the server rejects this ACL, with the schemes {', '.join(sorted(schemes))}"
                 mend = "correct the ACL, or enable its schemes on the servers; nothing was changed"
                 raise OperatorError(what, where, mend, code="invalid_acl")
         self._first_zxid = self._client.last_zxid + 1
+
+    def _is_rejected(self, acl: bytes) -> bool:
+        """A server validates an ACL before it looks for the znode, so this changes nothing."""
+        try:
+            self._client.set_acl(f"/zkd-apply-{uuid4()}", self._acl(acls.parse(acl)))
+        except ZkError as error:
+            if error.code not in (Err.NO_NODE, Err.INVALID_ACL):
+                raise
+            return error.code == Err.INVALID_ACL
+        return False
 
     def write(self, progress: Progress) -> None:
         """A new ACL may take the session's permissions, so the named znodes get theirs last. A
