@@ -66,10 +66,18 @@ _PROTECTIONS: dict[str, frozenset[str] | None] = {
 }
 """Keys that take a protection away: by which values, None being any."""
 
-FILES = frozenset(("sasl.users", "session.key"))
+FILES = frozenset(
+    (
+        "acl.trial",
+        "sasl.users",
+        "session.key",
+        "ssl.trustStore.location",
+        "ssl.quorum.trustStore.location",
+    )
+)
 """The shared keys that name a file. Its content must be equal, and not its path."""
 SHARED = FILES | {
-    "acl.default.*", "acl.limit.bytes", "acl.limit.entries", "acl.trial", "allowSaslFailedClients",
+    "acl.default.*", "acl.limit.bytes", "acl.limit.entries", "allowSaslFailedClients",
     "clickhouse.extensions", "enforce.auth.trial", "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.enabled", "DigestAuthenticationProvider.superDigest",
     "emulate353TTLNodes", "enforce.auth.enabled", "enforce.auth.schemes",

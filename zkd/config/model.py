@@ -70,6 +70,8 @@ class Config(
     listen_port: int = 2181
     secure_listen_address: str = ""
     secure_listen_port: int = -1
+    acls_on_trial: str = ""
+    """In a running server, a fingerprint of the ACLs that it has read from `acl.trial`, if any."""
 
     def take(self, changed: Mapping[str, object]) -> None:
         """Set new values of reloadable keys, by attribute. The class is frozen so that nothing else

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zkd.config.fingerprints import fingerprint
+
 if TYPE_CHECKING:
     from zkd.config.declaration import Declaration
     from zkd.config.model import Config
@@ -30,6 +32,11 @@ class TrialRules:
         ]
         rules = {"enforce.auth.trial": self.schemes, "acl.trial": acls}
         return {key: rule for key, rule in rules.items() if rule}
+
+    def summary(self) -> dict[str, str]:
+        """Return the values for `Config.take` by which members compare these files."""
+        acls = self.by_key().get("acl.trial")
+        return {"acls_on_trial": fingerprint(acls) if acls else ""}
 
     def acl_for(self, path: str) -> bytes | None:
         """Return a znode's ACL after the files are applied in order; None if none manages it."""

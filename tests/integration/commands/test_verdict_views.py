@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import signal
 import threading
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 
 from tests.harness import admin
+from tests.harness.certificates import Authority
 from tests.harness.ensemble import ZKD, Ensemble, Writer
 from tests.harness.errors import assert_facts
 from tests.harness.monitoring import Scraped, exporting
@@ -213,3 +215,37 @@ def test_users_keys_and_login_plugins_are_compared_by_content(
         until(lambda: differing() == second, why=differing)
         set_password(3, "second")
         until(lambda: differing() == second | {3: "sasl.users."}, why=differing)
+
+
+def test_trusted_cas_and_acls_on_trial_are_compared_by_content(
+    run_zkd: RunZkd, tmp_path: Path
+) -> None:
+    def differing() -> dict[int, str]:
+        problems = json.loads(run_zkd("status", first.hosts, "--json")[1])["problems"]
+        found = (one for one in problems if one["code"] == "settings_differ")
+        return {one["member"]: one["text"].partition(": ")[2] for one in found}
+
+    def declare(sid: int, acl: str) -> None:
+        (tmp_path / f"{sid}.yaml").write_text(f'znodes: {{/pay: {{acl: "{acl}"}}}}')
+
+    ca, new = Authority(tmp_path), Authority(tmp_path, "New CA")
+    tls = {"sslQuorum": True, "ssl.quorum.keyStore.location": ca.issue("member")}
+    with Ensemble("ZZZ", started=False, **tls) as ensemble:
+        for sid, server in ensemble.servers.items():
+            declare(sid, "ip:10.0.0.1:r")
+            store = shutil.copy(ca.trusted, tmp_path / f"{sid}.pem")
+            trial = tmp_path / f"{sid}.yaml"
+            server.configure({"acl.trial": trial, "ssl.quorum.trustStore.location": store})
+        ensemble.start()
+        ensemble.all_serve()
+        first = ensemble.servers[1]
+        refused = ("sessions", "--callers", "--refused", "-s", first.config)
+        until(lambda: "warning" not in run_zkd(*refused)[1], why=lambda: run_zkd(*refused))
+        assert differing() == {}
+        for sid in (1, 2):
+            (tmp_path / f"{sid}.pem").write_text(ca.trusted.read_text() + new.trusted.read_text())
+        declare(1, "ip:10.0.0.2:r")
+        os.kill(first.pid, signal.SIGHUP)
+        wanted = {1: "acl.trial.", 3: "ssl.quorum.trustStore.location."}
+        until(lambda: differing() == wanted, why=differing)
+        assert "different rules on trial" in run_zkd(*refused)[1]

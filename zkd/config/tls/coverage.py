@@ -117,7 +117,7 @@ class Coverage:
 def _needs(store: Revocations, chain: Sequence[x509.Certificate]) -> list[_Need]:
     """The trusted CAs, the CAs between them and the server, and the issuers of the other lists."""
     known = [
-        (Issuer.owning(anchor), anchor) if _is_ca(anchor) else (Issuer.of(anchor), None)
+        (Issuer.owning(anchor), anchor) if is_ca(anchor) else (Issuer.of(anchor), None)
         for anchor in store.anchors
     ]
     for depth, certificate in enumerate(chain):
@@ -140,7 +140,7 @@ def _needs(store: Revocations, chain: Sequence[x509.Certificate]) -> list[_Need]
     return list(needs.values())
 
 
-def _is_ca(certificate: x509.Certificate) -> bool:
+def is_ca(certificate: x509.Certificate) -> bool:
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound, x509.DuplicateExtension, ValueError:

@@ -24,20 +24,27 @@ class CallerList:
     """The beginning of the period that was asked for; 0 for all time."""
     dropped_until_ms: int
     """A caller that was last seen at or before this time may be missing; 0 if none is."""
-    without_trial: Sequence[int] = ()
-    """In a list of refused callers, the members on which no rule is on trial."""
+    trial_faults: Sequence[str] = ()
+    """In a list of refused callers, the reasons why the trial does not cover all members."""
 
     @property
     def is_complete(self) -> bool:
         """Whether no caller of the period can be missing."""
         is_kept = self.dropped_until_ms < max(self.since_ms, 1)
-        return is_kept and not self.replies.silent and not self.without_trial
+        return is_kept and not self.replies.silent and not self.trial_faults
 
     def refused(self) -> CallerList:
         """The callers that a trial would have refused in the period."""
         rows = [row for row in self.rows if row.refusal and row.refused_ms >= self.since_ms]
-        idle = [sid for sid, answer in self.replies.answers.items() if not answer.get("has_trial")]
-        return replace(self, rows=rows, without_trial=sorted(idle))
+        trials = {sid: answer.get("trial") or "" for sid, answer in self.replies.answers.items()}
+        faults = [
+            f"no trial is running on {f'server {sid}' if sid else 'the server'}"
+            for sid in sorted(trials)
+            if not trials[sid]
+        ]
+        if len(set(trials.values()) - {""}) > 1:
+            faults.append("the members have different rules on trial")
+        return replace(self, rows=rows, trial_faults=faults)
 
     def warnings(self) -> list[str]:
         """One line for each reason why a caller may be missing, for a command's standard error."""
@@ -45,10 +52,8 @@ class CallerList:
         if self.dropped_until_ms >= max(self.since_ms, 1):
             until = stamp(self.dropped_until_ms / 1000)
             lines.append(f"warning: a member's table may lack callers last seen up to {until}")
-        for sid in self.without_trial:
-            server = f"server {sid}" if sid else "the server"
-            lines.append(f"warning: no trial is running on {server}; set its key, and reload")
-        return lines
+        mend = "give all members the same keys and files, and reload"
+        return lines + [f"warning: {fault}; {mend}" for fault in self.trial_faults]
 
     def completeness_json(self) -> dict[str, Any]:
         """The JSON fields that say which callers may be missing."""

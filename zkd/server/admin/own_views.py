@@ -117,9 +117,8 @@ class OwnViews:
             from zkd.ops.local.credentials import name_passwords  # imports YAML and cryptography
 
             name_passwords(self._config, rows)
-        return table | {
-            "has_trial": bool(self._config.enforce_auth_trial or self._config.acl_trial)
-        }
+        rules = (*sorted(self._config.enforce_auth_trial), self._config.acls_on_trial)
+        return table | {"trial": " ".join(filter(None, rules))}
 
     def _requests(self, session: int) -> list[Json]:
         parts = self.frontends.ask_all(RecentRequests(session))

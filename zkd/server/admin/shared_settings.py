@@ -1,4 +1,4 @@
-"""The fingerprints of this member's shared settings, including its users and login plugins."""
+"""The fingerprints of this member's shared settings, including files and login plugins."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from functools import cached_property
 from zkd.base.errors import OperatorError
 from zkd.base.sasl.logins import SaslLogins
 from zkd.config import Config
+from zkd.config.derived import serves_tls
 from zkd.config.fingerprints import Fingerprints, fingerprint, of_config
+from zkd.config.keys import SHARED
 from zkd.plugins.states import rows_in
 from zkd.telemetry.status.problems import Symptoms
 
@@ -34,6 +36,9 @@ class SharedSettings:
         if not config.distributed:
             return {}
         found = of_config(config)
+        found["acl.trial"] = {"acl.trial": config.acls_on_trial}
+        if serves_tls(config) or config.ssl_quorum:
+            found |= _trusted_cas(config)
         with suppress(OperatorError):  # the process that needs the file reports it
             users = {group: logins.get().users for group, logins in self._logins.items()}
             name = "sasl.users" if config.sasl_users else "the users in the JAAS file"
@@ -46,3 +51,17 @@ class SharedSettings:
             used = (row for row in plugins if row.kind == "auth" and row.state == "used")
             found["plugins"] = {f"the plugin {row.plugin}": "used" for row in used}
         return found
+
+
+def _trusted_cas(config: Config) -> dict[str, dict[str, str]]:
+    """Only CAs count, because a store that lists the other members may leave out this member."""
+    from zkd.config.tls import contexts, coverage, examine  # only TLS needs cryptography
+
+    found = {}
+    for one in contexts.sets_of(config):
+        key = f"{one.prefix}trustStore.location"
+        with suppress(OperatorError, ValueError):  # the process that needs the file reports it
+            cas = set(filter(coverage.is_ca, examine.anchors(one.settings, one.prefix)))
+            if key in SHARED and cas:
+                found[key] = {key: fingerprint([ca.signature for ca in cas])}
+    return found

@@ -147,7 +147,9 @@ class Reloader:
         self._round: ReloadRound | None = None
         """The reload in progress, which waits for the answers of the children's plugins."""
         self._trials: dict[str, object] = {}
-        self._log_trials(TrialRules(config))
+        rules = TrialRules(config)
+        config.take(rules.summary())
+        self._log_trials(rules)
 
     def _log_trials(self, rules: TrialRules) -> None:
         before, self._trials = self._trials, rules.by_key()
@@ -202,12 +204,11 @@ class Reloader:
                 logs.setup(self._config.log_config, "supervisor", server=self._config.name)
             self._refuse(ended.refusal)
             return
-        self._config.take(ended.changed.values)
+        values = {**ended.changed.values, **ended.trials.summary()}
+        self._config.take(values)
         take_texts(self._config, ended.new, RELOADABLE.difference(ended.needs_restart))
         self._publish()
-        send_to_all(
-            self._workers, reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode()
-        )
+        send_to_all(self._workers, reload=base64.b64encode(pickle.dumps(values)).decode())
         self._log_trials(ended.trials)
         self._log.info("reload.done", changed=ended.changed_keys)
         if ended.needs_restart:
