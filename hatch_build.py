@@ -227,7 +227,7 @@ LOG = STAGE / "log"
 SOURCES = "zkd/**/*.py"
 IMPORT = re.compile(r"(?:from|import) (zkd[\w.]*)(?: import (\([^)]*\)|.*))?")
 """Matches an import from zkd: the module, and the names that may be modules in it."""
-NOT_YET = "not compiled yet: that takes about 3 minutes in the background; a later make run uses it"
+NOT_YET = "not compiled yet: that takes about 5 minutes in the background; a later make run uses it"
 PRUNED = "the compiled modules were older than their sources; `make compile` builds them again"
 PROGRESS = "zkd: "
 """Begins the lines of the compiling process that are shown at once."""

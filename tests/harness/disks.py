@@ -7,12 +7,17 @@
         disk.power_on()     # what was not synced is gone
 
 The faults are the kernel's own, so they are the same for every program. What the method finds and
-what it cannot find: docs/development/chaos.md.
+what it cannot find: docs/development/tests.md.
 
 A keeper process makes the stalls and unmounts the disk, also when the test is killed. The loop
 device and the image end with the mount. Needs root, e2fsprogs and util-linux.
 
 For a disk that only gets full, `mounted` and `fill` are cheaper.
+
+A stall is FIFREEZE, which begins with a sync. A failure or a power loss is EXT4_IOC_SHUTDOWN
+without a flush of the journal. The journal has no timer (`commit=3600`), and a rename does not
+write a file's data (`noauto_da_alloc`). The kernel still writes data back after about 30 s. Each
+ioctl is sent only after a check that the directory is on the disk's own device.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Makes the mutants of a module with mutmut, and gives each one a name that outlasts edits."""
+"""Makes the mutants of a module with mutmut, and gives each one a name that outlasts edits.
+
+Beside mutmut's changes of operators, constants, arguments and assignments, the suite drops calls,
+guards and halves of conditions, and swaps `all` with `any` and `min` with `max`. Default arguments,
+texts of several words, calls of a logger, assertions and `None` in place of `False` are left out. A
+mutant is not active during imports, or in a new interpreter that a test starts.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,15 @@
 Such patterns decide identities, so a construct is either translated to Python's syntax with the
 same meaning, or refused. Without a translation, Python would misread several of them:
 `[a-z&&[^x]]`, `[a[b]]`, `\\Z`, `\\v`, and `\\w` or `(?i)` on letters beyond ASCII.
+
+These valid constructs are refused:
+
+- the flags `u`, `U`, `d` and `c`;
+- `\\G`, `\\X`, `\\b{g}` and escaped surrogates;
+- `\\p{...}` other than the POSIX classes and the categories of letters, marks, numbers,
+  punctuation, symbols, separators, `Cc` and `Cf`;
+- a lookbehind of varying length, a reference to a later or missing group, a repeat of a repeat, and
+  `&&` without two operands.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A JAAS file can use any property as `${name}`. A line whose name is no key of zkd is unknown unless
 the file uses it. It then becomes `jaas.property.name`, which reaches the SASL plugin as a secret.
+
+A property is a line of zoo.cfg or a `--set` option, with or without `zookeeper.`, or a `-D` option
+in the same Java flags as `java.security.auth.login.config`. `${/}`, `user.home`, `user.name`,
+`user.dir`, `java.io.tmpdir` and the separators are predefined. A new property needs a restart.
 """
 
 from __future__ import annotations

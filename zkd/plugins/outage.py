@@ -9,6 +9,10 @@ to a *subject*, such as the credentials of one client, whose last call has ended
 - Each also has turns of its own, so that others cannot take all its chances. The Nth newest waits
   N times TURN_S, up to TURN_MAX_S. Below that limit, the sum grows only with the logarithm of N.
 - Any other result for a failing subject ends the outage for all of them.
+
+The subject of a login is its credentials and `Origin` without the port, and of a recheck the login.
+A SASL exchange on the client port has the session instead, because its tokens differ each time. The
+success of a subject that was not failing proves nothing, because it may come from a cache.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides a request without carrying it out, for `why` (docs/development/paths.md).
+"""Decides a request without carrying it out, for `why` (docs/development/access.md).
 
 The question follows the path of a sync, and the leader's decision follows the path in the reply.
 Apache ZooKeeper and older releases ignore the question, and their reply has no decision.

@@ -1,5 +1,9 @@
 """The summary of what an application asks of its servers, computed from the bytes of its
-connections. This module does no I/O."""
+connections. This module does no I/O.
+
+For each operation, mix.json has the numbers of requests, errors and watches, and the percentiles of
+the sizes. A multi counts as one request. Errors include ordinary replies, such as "no such znode".
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""Three servers for an application, the faults that are done to them, and what was measured."""
+"""Three servers for an application, the faults that are done to them, and what was measured.
+
+Both kinds of server have the timeouts of Apache ZooKeeper's sample configuration. zkd has two
+front-ends, and the control has the heap and the compiler of its start script. The applications'
+JVMs have only the quick compiler and small heaps, because up to a dozen share two cores.
+
+Most waits check their condition every 0.1 s. Both kinds get 20 s of the benchmark's load before
+Kafka, Solr, HBase, BookKeeper and Helix start, and again before Kafka's controller is killed. Other
+times after the members' restarts are measured with new JVMs.
+"""
 
 from __future__ import annotations
 

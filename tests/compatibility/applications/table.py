@@ -1,4 +1,4 @@
-"""All runs, and their results as the tables of docs/development/applications.md."""
+"""All runs, and their results as tables. docs/development/tests.md lists the runs."""
 
 from __future__ import annotations
 

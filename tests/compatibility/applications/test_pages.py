@@ -14,7 +14,7 @@ PAGES = {run.application: table.page(run) for run in RUNS}
 
 
 def test_the_table_has_every_run_as_it_is_defined():
-    section = (ROOT / "docs/development/applications.md").read_text().partition("## Results\n")[2]
+    section = (ROOT / "docs/development/tests.md").read_text().partition("## Results\n")[2]
     first = re.search(r"(?:^\|.*\n)+", section, re.MULTILINE)[0]
     rows = [line[2:-2].split(" | ") for line in first.splitlines()[2:]]
     defined = [[table.title(run, "../"), run.work, run.faults] for run in RUNS]

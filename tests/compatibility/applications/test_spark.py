@@ -1,4 +1,10 @@
-"""Spark's standalone master, which exits when its LeaderLatch loses the connection."""
+"""Spark's standalone master, which exits when its LeaderLatch loses the connection.
+
+Two masters are each connected to one follower. The leader is killed and started again, and then
+gets the leadership back by a handover. After each election a new worker registers. The same master
+must stay active, and neither may log a lost connection. No Spark job is run. With the controls,
+Apache ZooKeeper and `election.wait=0`, the active master must exit at the first election.
+"""
 
 import asyncio
 import json

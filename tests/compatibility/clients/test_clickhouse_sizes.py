@@ -1,6 +1,9 @@
 """The embedded ClickHouse 26.9 at Keeper's sizes and at zkd's limits.
 
 Each test runs in a network namespace that has only the loopback interface.
+
+The tests count a KeeperMap of 200,000 rows, read 150 MB with a budget of 256 MB, trim an S3Queue of
+9,000 files, and reach a tenant's limit through a follower.
 """
 
 import re

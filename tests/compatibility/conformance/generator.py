@@ -15,6 +15,11 @@ would suffer from:
   forgets to take back the operations before it),
 - null paths in what may set a watch (3.8 then cannot close the connection),
 - watches of several kinds on one connection (3.8 has one kind for each path).
+
+Also left out are the requests that crash Apache ZooKeeper (bad quota data, and createTTL without a
+TTL mode or with a negative TTL), and those whose answer there depends on timing. Writes that
+immediately follow a setACL do not see it yet. A null in an ACL stops a multi halfway, and requests
+that have already arrived see its first half.
 """
 
 from __future__ import annotations

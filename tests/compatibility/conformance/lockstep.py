@@ -1,4 +1,7 @@
-"""Two servers side by side: each step goes to both, and what comes back must agree."""
+"""Two servers side by side: each step goes to both, and what comes back must agree.
+
+A ping on every connection after each step makes the order of events comparable.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,27 @@
 
 Servers 1 to `running` exist; the last of them leads. The others up to 9 are only lines. All hosts
 are loopback addresses and all ports are the caller's, because servers connect to new members.
+
+The leader's line never changes, because its successor depends on timing. A request that may show
+one of the following differences is sent without rights, so it changes neither ensemble.
+
+zkd returns -8 where Apache ZooKeeper returns -5: for an unparsable number, a port above 65535, a
+group with an unweighted non-voter, or a list without a voter. zkd also returns -8 for input that
+Apache ZooKeeper does not check, but that a member could not read or start with:
+
+- a negative server ID or weight (with negative weights, two quorums need not overlap);
+- a key that merely starts with `group` or `weight`, such as `weights.1`;
+- a port with `+`, or a joining server that ends with `=`;
+- a client port that equals the same line's quorum or election port;
+- an empty host, or a host with characters other than letters, digits and `. - _ : %`;
+- more than 60,000 characters in total.
+
+Unlike Apache ZooKeeper, zkd:
+
+- accepts and removes a space before a port;
+- accepts a TLS port if an existing line has one, which proves that all members can read it;
+- stores IPv6 addresses as given instead of expanding them;
+- compares addresses as written to find duplicates, so that the leader never waits for DNS.
 """
 
 from __future__ import annotations

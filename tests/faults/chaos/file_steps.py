@@ -3,6 +3,10 @@
 A preloaded library (file_steps.c) holds up each sync, rename, link and removal on a disk. Meanwhile
 an image of the disk is taken, with all names and with only the data that was synced. Afterwards the
 disk goes back to one image after the other.
+
+Random moments seldom hit the gap between two steps. A last image is taken after the operation,
+without a commit of the journal. From each image, the server must serve without help and log no
+error, and `zkd check` must find nothing.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 After each fault the server must be whole again, and every client must be attached and have had an
 answer within a bound; then the next fault follows at a random moment. At the end everything is
 read by every client, and the whole history is judged.
+
+The faults are kills of each process and of all, exits at named fail points
+(zkd/base/failpoints.py), and stops for longer than the session timeout. The bounds are 15 s for the
+server, 5 s for a connection, and 10 s for an answer. The log may have no error but the crashes that
+the test has caused.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 ZKD_CHAOS_SEED is the seed. ZKD_CHAOS_ROUNDS (default 3) is how many steps of one kind are tried;
 a server under load loses its power five times as often.
+
+The operations are the first start, flushes, purges, snapshots, backups, restores, imports, the
+migration of a storage format, and a member's synchronization. No acknowledged write may be missing.
+An interrupted command must be repeatable, or leave the old or the new tree.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 A target raises nothing for any input: what the code under test may raise for bad bytes is caught
 here, everything else is a finding. Objects live over many inputs, as a server does.
+
+Except for HTTP (web.py), inputs are chosen by the code that they reach. A parser must return a
+result or raise its documented error, within 20 s and 256 MB. Its target renews checksums and
+signatures after each change, so that the input reaches the code behind them. Decompression is not
+limited, because a valid value may be as large as `jute.maxbuffer` was when it was written.
 """
 
 from __future__ import annotations

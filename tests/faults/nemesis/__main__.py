@@ -1,6 +1,6 @@
 """Random faults on random ensembles under load. Exit status 1 if a promise was broken.
 
-Runs the seed, and then the following seeds until the minutes are over: docs/development/chaos.md.
+Runs the seed, and then the following seeds until the minutes are over: docs/development/tests.md.
 """
 
 from __future__ import annotations

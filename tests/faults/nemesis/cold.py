@@ -2,6 +2,9 @@
 
 The least `cache.bytes` holds the whole tree of the load, so the caches shrink in a copy of the
 sources. A changed znode stays in memory until the next flush, which therefore comes soon.
+
+The tree files are dropped from the page cache every 50 ms. That also starts their writeback, so
+these runs do not replace the others as a test of power loss.
 """
 
 from __future__ import annotations

@@ -1,4 +1,61 @@
-"""The kinds of faults: whom each one strikes, and with which others it can overlap."""
+"""The kinds of faults: whom each one strikes, and with which others it can overlap.
+
+Processes:
+
+- kill-process, freeze-process: SIGKILL or SIGSTOP to one process of a member. kill, kill-some,
+  kill-all, freeze and freeze-all strike all processes of one, several or all members.
+- vanish: a machine stops. No peer or client gets a reset until it is back.
+- pauses: a member runs for 100 ms at a time, between pauses that grow.
+- clock: a wall clock is set up to two days ahead or behind, and stays so.
+
+The network:
+
+- isolate, halves, bridge, hub: packets between members are dropped without an error. A bridge
+  reaches two sides that do not reach each other. A hub is the only member that the others reach.
+- one-way, random-links: the same in one direction, for one member or for random pairs.
+- flapping: a member is cut off briefly, again and again.
+- cut-clients: a member loses the link to its clients.
+- long-cut, cut-observers: one member, or all observers, are cut off for longer than the short
+  sessions.
+- strand: a member is cut off for as long, and its connections are reset. It is frozen while it
+  waits for a leader.
+- delay, loss, narrow, large-loss: a member's link is slow (ms), loses packets (%), carries little
+  (kbit/s), or loses all frames above a size.
+- block-quorum, block-election: the packets to one port of a member are dropped.
+- reset, reset-clients: a member's connections to the other members, or to its clients, are reset
+  every 0.7 s. No link is cut.
+- bypass: a relay or an observer master is frozen with an observer's writes in its socket, and the
+  observer's connections are reset. The old writes arrive after the observer has rejoined.
+
+Disks and data:
+
+- disk-full, disk-slow, disk-fails: no space; stalls; EIO until the member is restarted.
+- power, power-all: one or all members are killed, and lose what they had not synced.
+- power-slow: one voter is down and another voter's disk stalls when the power fails everywhere.
+  These two start first, so a write that was acknowledged without a quorum's disks is lost.
+- roll-back: one voter misses writes, and all members are killed. That voter then starts first,
+  together with a voter whose volume is older than their last contact.
+- wipe: a member starts without its data.
+- foreign: a member runs on the data of another ensemble, and then on its own again.
+
+Operations:
+
+- change-role, remove: a reconfiguration changes or removes a member. A second one undoes that.
+- move-leader: `zkd leader move`.
+- rolling-restart, change-release: SIGTERM and a start, for each member in turn, or for one member
+  with the other release of zkd.
+- backup: `zkd backup` to a destination that all share, and `zkd restore` to a scratch directory.
+- restore: a subtree outside the load is damaged, and restored from the backup with `--path`.
+
+Three rules keep a run within what the protocol promises:
+
+- At most one member at a time lacks its data, and no reconfiguration happens meanwhile.
+- An empty member of Apache ZooKeeper votes like any other. In an ensemble with such members, a wipe
+  is therefore the only fault of its episode, and the empty member starts only when the others have
+  a leader.
+- Apache ZooKeeper ignores ensemble IDs, and has neither zkd's handover nor its restore. Ensembles
+  with such members get no foreign, move-leader or restore.
+"""
 
 from __future__ import annotations
 

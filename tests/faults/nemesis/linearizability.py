@@ -2,6 +2,15 @@
 
 The program in porcupine/ gets values, versions and ticks, and no zxid. It shares no rule with the
 project's checker.
+
+The operations are sets, conditional sets, multis, and reads after `sync`, which begin when the
+`sync` is sent. The three znodes of a multi count as one register. A register that is not judged
+within 60 s is a violation too.
+
+An unanswered write may take effect at any later time, so each one doubles the search. The program
+therefore first assigns unanswered writes to the versions that no answered write has made, and drops
+the rest. It also splits the history at moments without an open operation. Both steps only remove
+choices, so a mistake in them can cause a false alarm but cannot hide a violation.
 """
 
 from __future__ import annotations

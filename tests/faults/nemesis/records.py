@@ -7,6 +7,10 @@ Within the ranges of zxids that the archive declares to have:
 - the versions of a znode follow each other without a gap;
 - the end of a session removes ephemeral znodes of that session only, after its last write. The
   session may write again if the create was not answered: see `Promises.revivals`.
+
+If all members run this checkout, the sets of a session must be in the order of their calls. The
+backup and each member's history must reach the last acknowledged write. Clients' addresses and
+identities are not compared.
 """
 
 from __future__ import annotations

@@ -1,4 +1,27 @@
-"""One run of the nemesis: start the ensemble and the load, play the episodes, and judge."""
+"""One run of the nemesis: start the ensemble and the load, play the episodes, and judge.
+
+After each episode:
+
+- recovery: within `--heals-within`, every member has all its processes and serves in its role, and
+  every client has written. A refused operation is repeated, and must succeed. A restored subtree
+  has its content again. A member with foreign data does not serve.
+- log: zkd has logged no error, and no member has exited, unless a fault of this or the previous
+  episode explains it (errors.py). No fault explains `client.failed`.
+- alarm, after an episode of only planned work: no write of zkd's own was refused. No member has
+  logged a gap, unless a disk fault or a leader's snapshot came before. `--small` is exempt.
+
+At the end, all trees are equal, a restored backup equals them, and every member obeys SIGTERM. Each
+scratch directory has the registers as clients saw them at its zxid. verdict.py judges the rest.
+
+Apache ZooKeeper gets more help than zkd. Its disks are synced after the first start, because it
+does not sync its first snapshot. A member that cannot load its files is emptied. A removed member
+gets its own line back, because it does not start without the line. In a mixed ensemble its exits
+are no violation, and while it leads, only the leader's tree and zkd's trees are compared.
+
+Apache ZooKeeper joins a leader only if the other voters are also a majority of its uncommitted
+member list. If a later epoch has begun without that list and this majority is missing, the nemesis
+applies the operator's remedy (test_lost_reconfig.py).
+"""
 
 from __future__ import annotations
 

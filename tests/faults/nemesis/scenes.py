@@ -1,6 +1,6 @@
 """One lasting fault on three voters with default settings: what do the clients notice?
 
-Exit status 1 if zkd misses a scene's bound or breaks a promise: docs/development/chaos.md.
+Exit status 1 if zkd misses a scene's bound or breaks a promise: docs/development/tests.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,16 @@
-"""The small machine: a load that would overflow its memory and its volume, and their checks."""
+"""The small machine: a load that would overflow its memory and its volume, and their checks.
+
+Each member has a budget of 512 MB and a volume of 300 MB. Neither the volume's image nor commands
+such as `zkd backup` count as its memory. Six further clients offer 15 MB/s to 36 znodes, in values
+of 2 kB to 1 MB that hardly compress. These checks follow each episode:
+
+- memory: the kernel has killed no process, and no member's proportional set size has exceeded the
+  budget.
+- disk: each volume has kept 1 MiB free, unless disk-full has struck it in this or the previous
+  episode.
+- registers: a large znode has its last acknowledged value, or an intact value of a later version.
+- answers: no large write is refused, unless a fault of the disk explains it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""The ensemble of a run of the nemesis: its members, their releases, modes and security."""
+"""The ensemble of a run of the nemesis: its members, their releases, modes and security.
+
+A seed chooses 3 or 5 voters with up to 2 observers, TLS, logins, the number of front-ends, and
+whether each member has its own clock. Below seed 100, half of the runs mix this checkout (Z) with
+the last release (P), Apache ZooKeeper (A), or both. An observer's letter is in lower case.
+
+From seed 100 on, all members run this checkout. The ensembles have relays, observer masters or
+groups, and vary `observer.maxStaleness`, local sessions, `leader.preferred` and `bus.transport`.
+"""
 
 from __future__ import annotations
 

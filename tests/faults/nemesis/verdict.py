@@ -1,4 +1,17 @@
-"""The verdict on a run of the nemesis, and its figures."""
+"""The verdict on a run of the nemesis, and its figures.
+
+Beside the rules of tests/integration/ensembles/judge.py, it applies lifetimes.py, locks.py,
+connections.py, records.py and linearizability.py. With `observer.maxStaleness`, an observer's read
+must show every write that was acknowledged that long before, plus 1.5 s for the line.
+
+These refusals are allowed: a moved session after a reconnect, a missing ephemeral znode, and an
+expired session if some member runs another release. So is DATAINCONSISTENCY during disk-fails.
+During disk-full and the next episode, a write may get SYSTEMERROR, and must then have no effect.
+CONNECTIONLOSS is never a reply.
+
+An episode's stall is the longest time without an acknowledged write, between the first fault and
+the recovery.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Three members under more load than they can serve: docs/development/overload.md."""
+"""Three members under more load than they can serve: docs/development/tests.md."""

@@ -1,4 +1,4 @@
-"""Plays scenes of overload and prints their table: docs/development/overload.md.
+"""Plays scenes of overload and prints their table: docs/development/tests.md.
 
 The exit status is 1 if a scene fails.
 """

@@ -1,4 +1,19 @@
-"""The scenes in which more values of 1 MB wait for a member than its memory can hold."""
+"""The scenes in which more values of 1 MB wait for a member than its memory can hold.
+
+- catch-up: a follower is stopped while 2,000 znodes get 1 MB each. It returns while they are
+  overwritten at 15 MB/s. The leader chooses between a DIFF and a snapshot.
+- catch-up-diff: the same, but the leader keeps its whole log and must send a DIFF.
+- snapshot: a follower without data joins a tree of 600 MB that is overwritten at 15 MB/s.
+- frozen-follower, frozen-leader: each process of a member in that role is frozen in turn for
+  `syncLimit`. The other members' clients offer 50 MB/s to 500 znodes.
+- unread-values: 1,000 clients of one follower each request 20 of 250 values, and read nothing for
+  15 s.
+- pipelined-values: 1,000 clients of one follower each offer two writes a second for 15 s, and wait
+  for no reply.
+
+The first three scenes raise `initLimit` to six minutes. With `--apache`, the leader has no budget,
+and its heap may grow to 14 GB.
+"""
 
 from __future__ import annotations
 

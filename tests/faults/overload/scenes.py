@@ -1,4 +1,15 @@
-"""The scenes. Each one overloads a stage, and fills in its row."""
+"""The scenes. Each one overloads a stage, and fills in its row.
+
+- small-writes, large-writes, small-reads, large-reads: the benchmark's generator measures the
+  capacity for values of 100 bytes or 1 MB. Then 150 sessions offer ten times that rate for 15 s,
+  without waiting for replies. At the end, they reset their connections and reconnect.
+- crowd: 10,000 sessions have an ephemeral znode and a watch each. All members are killed and
+  started again. After the sessions have returned, each watch must fire once.
+- non-readers: 450 clients ping, but read nothing for 20 s. A third each get replies of 1 MB, events
+  of 50 kB, and small events.
+- busy-machine: 150 busy processes run beside 150 idle sessions, for at least a minute and until the
+  load average is 100. Each has its own scheduler autogroup, as each member has.
+"""
 
 from __future__ import annotations
 

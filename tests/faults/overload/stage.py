@@ -1,4 +1,23 @@
-"""The ensemble of a scene, its bystanders, and the checks that all scenes share."""
+"""The ensemble of a scene, its bystanders, and the checks that all scenes share.
+
+Three new members have one front-end each, the default limits, and a cgroup of 512 MB. Without
+cgroups, or with ZKD_NO_CGROUP=1, they get `memory.budget=512MB`, and nothing stops them at the
+limit. A *bystander* on each member writes 100 bytes and waits for the reply.
+
+Peak memory is the proportional set size of all processes of the largest member, without the
+kernel's socket buffers. Recovery lasts from the end of the load until all sessions are connected,
+and each bystander's write takes less than 250 ms. A scene fails in each of these cases:
+
+- A znode's version is below the number of its acknowledged writes, or a large znode lacks its last
+  acknowledged value.
+- A client that reads its replies has lost its session or its ephemeral znode.
+- A process has died, unless the scene has killed or frozen it.
+- Requests still count as outstanding afterward.
+- Recovery takes more than a minute, or the rate afterward is below a third of the rate before.
+- A member's peak memory exceeds the budget.
+- After a backlog, a member does not return to within 20% of its earlier size in a minute. The
+  caches may stay full, because `cache.bytes` allows that.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Hours of steady load with churn, to find what grows: docs/development/chaos.md."""
+"""Hours of steady load with churn, to find what grows: docs/development/tests.md."""

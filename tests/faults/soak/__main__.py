@@ -1,4 +1,4 @@
-"""Runs a soak, or reports on one: docs/development/chaos.md.
+"""Runs a soak, or reports on one: docs/development/tests.md.
 
 The exit status is 1 if a figure is beyond its limit. SIGINT and SIGTERM end a run early, with its
 report.

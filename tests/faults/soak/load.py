@@ -1,6 +1,22 @@
 """The clients and operators of a soak, and the tally of their observations.
 
 Each session has an address, a login, an ACL and paths of its own.
+
+Ten sessions begin each second, and the tree has a bounded size. These are the bounds of what the
+load can make grow, with one front-end:
+
+- Front-end: znodes, absent paths and replies, 3/4 of `cache.bytes`; addresses of ended sessions,
+  10,000, which take 3 MB and fill in about 50 minutes; busiest paths, sessions and users, 2,000
+  each; recent requests, 1,000; threads for logins, 16 for each scheme.
+- Peer: znodes, including deleted ones, 1/4 of `cache.bytes`.
+- Both: names of identities, about 1,000 for each table; parsed ACLs, 1,024; SQLite's pages, 4 MB.
+- Admin: callers that are not yet in a segment, 1/32 of `memory.budget`; sign-ins, 10,000; samples
+  of the charts, 2,600, which fill for 30 hours but take less than 1 MB; the timeline, 2 MiB; parsed
+  names of files, 16,384.
+- Backup: transactions that are not yet in a large segment, 8 MB, and two copies while it is sent.
+- All: parsed addresses, 4,096 for each cache; keys of a metric, 1,000; samples of a summary, 4,096.
+
+Watches, logins, leases and TLS state end with their connection.
 """
 
 from __future__ import annotations

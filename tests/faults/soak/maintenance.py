@@ -1,4 +1,11 @@
-"""The end of a soak: planned work on the healthy ensemble, which must raise no alarm."""
+"""The end of a soak: planned work on the healthy ensemble, which must raise no alarm.
+
+The soak takes a backup, restores a subtree, moves the leader four times, gives one member the last
+release, and restarts all members with this checkout. Prometheus evaluates the shipped rules
+meanwhile. `alarms` counts the alerts and refused writes of this phase, and the errors and gaps of
+the whole run. ZkdRestarted is exempt because nobody receives it, and ZkdHistoryShort because the
+history is small on purpose.
+"""
 
 from __future__ import annotations
 

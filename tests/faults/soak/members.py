@@ -1,4 +1,9 @@
-"""The ensemble of a soak, and what the operating system says of its processes and files."""
+"""The ensemble of a soak, and what the operating system says of its processes and files.
+
+Three members of `zkd ensemble create` run with TLS, SASL, the history and the audit log, each with
+the memory and the volume of the nemesis's small machine. Caches and files have small limits, so
+that they fill early. `zkd backup --follow` runs for member 1, and is measured like the server.
+"""
 
 from __future__ import annotations
 

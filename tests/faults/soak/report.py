@@ -1,4 +1,10 @@
-"""The samples of a soak, the verdict on them, and their plots. No I/O."""
+"""The samples of a soak, the verdict on them, and their plots. No I/O.
+
+Growth is measured from the median of the run's third quarter to the median of the fourth. A
+process's anonymous memory fails the run above both 0.02 MB a minute and 1 MB in the last half. The
+backup's memory and a front-end's threads may grow by their bounds, because no key makes them fill
+early. The admin process may grow by 3 MB, because it keeps whole arenas of 1 MiB.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,10 @@ A client knows all up to the greatest zxid in any answer that it had before it c
 that was answered adds all that anybody had been told when that sync was called. What it reads shows
 every change with such a zxid, on whichever server it is by then. Writes are one order for
 everybody: their zxids are above all that anybody had been told before they were called.
+
+A learner of Apache ZooKeeper 3.8.0 can put its log out of order when it joins under load
+(ZOOKEEPER-4394), and then loses transactions at its next start. The tests start such a member
+without data, as its operator would have to.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Load only makes a timer late, so it cannot raise a rate. Each test waits for one quiet period, which
 follows when the work of the start or of a write has ended.
+
+With `tickTime=2000`, storage checks its space and files five times a second. A front-end ticks and
+reports its sessions to the peer four times a second. A member sends heartbeats five times a second,
+and the admin process makes its checks twice. Periodic work runs early if it can share a wake-up.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@ writes. The time until the server accepts a write is printed.
 
 The other members stay under full load. They must then leave one core to the restarting member,
 which would have a machine of its own.
+
+The time must be at most 5 s. The killed member needs most of that, so these tests can fail while
+the machine's host is busy.
 """
 
 from __future__ import annotations

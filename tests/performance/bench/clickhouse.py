@@ -4,6 +4,8 @@ A proxy counted the requests of two replicas of ClickHouse 18.16 during 500 inse
 their fetches, merges and clean-up. Only a summary was kept: the numbers of requests, errors and
 watches, the median and the p99 of sizes, and the shares of the lengths and parts of multis.
 Whatever else the planner needs is marked as an assumption.
+
+Current releases of ClickHouse need two writes for an insert, where 18.16 needs three.
 """
 
 from __future__ import annotations

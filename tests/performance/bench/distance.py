@@ -2,6 +2,10 @@
 
 It needs no root. The relay of tests/harness/network.py delays real packets, but it is written in
 Python, and would take CPU time from the servers.
+
+The measured round trip is up to 0.1 ms longer than the nominal one. As root, the forwarder has
+real-time priority; otherwise busy servers can make it late. JVMs are warmed up without the delay. A
+row whose requests took less than one round trip is `not delayed`, and gets no ratio.
 """
 
 from __future__ import annotations

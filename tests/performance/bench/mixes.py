@@ -3,6 +3,16 @@
 A lap has the mix's operations in their proportions, with its sizes, watches, errors, multis and
 depths of pipelining. The order is random, because a mix records none. A model of the session's
 znodes gives the expected reply to every request. Apart from reading the mix, nothing here does I/O.
+
+The script differs from the application in further ways:
+
+- Pipelined requests come in bursts of one operation.
+- Each session plays the whole mix. In Kafka, the controller's session sends most requests.
+- Watch events come from two znodes that all sessions watch and change. Per 1,000 requests there are
+  about 60 events instead of 85 for Solr, and fewer than 1 instead of 4 for Kafka.
+- Values are hexadecimal digits, and differ in each lap.
+- The largest 1% of sizes, pings, logins and reconnections are left out. Only the checks in multis
+  specify a version.
 """
 
 from __future__ import annotations

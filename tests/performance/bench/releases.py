@@ -2,6 +2,12 @@
 
 Both run at the same time under the same load, so that a slow minute of the machine affects both.
 A round begins and ends with servers that have no deferred work.
+
+Without `--case`, it runs `idle`, the 16 cases and `set@64x1:100:1000000/5%`. The suffix drops that
+share of the tree file's pages from the page cache, once a second. In `idle`, the servers have no
+clients, and an operation is one second. The history has room for 100 GB, so it rarely takes a
+snapshot, which would fall into the round of only one side. A large tree is written offline by this
+checkout, so both sides must be able to open its format.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A round pays for all the work that it causes. It begins and ends with servers that have no deferred
 work, and what a server still does during the round of the other server is added afterwards. What
 an idle server would use in these times is not deferred work.
+
+The busiest thread comes from `schedstat` in /proc, up to the end of the deferred work. It omits the
+JVM's compiler threads, and any thread that ends within the round, such as a snapshot's.
 """
 
 from __future__ import annotations

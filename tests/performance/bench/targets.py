@@ -1,4 +1,27 @@
-"""The cases of `make bench`, their targets, and the tables of its report. No I/O."""
+"""The cases of `make bench`, their targets, and the tables of its report. No I/O.
+
+One operation of a workload is a request, with these exceptions and details:
+
+- multi: one check and five setData.
+- create: a new znode. The znodes are removed after each round.
+- ephemeral: a create or a delete of an ephemeral znode, in turn.
+- watch: an event for one client. The next setData follows when all have set their watch again.
+- delete: a znode that is deleted in a multi of 1,000. A round creates its znodes unmeasured.
+
+The znodes of a recipe are *members*: ephemeral children of one parent, with names of 17 bytes. They
+are created again before each round, so a round pays for the first listing.
+
+- list, get-ephemerals: a getChildren2, whose reply Apache ZooKeeper caches, or a getEphemerals.
+- relist: one watcher's event and new listing. A member joins or leaves when all have listed.
+- lock: a handoff. The holder deletes its znode and queues again, and its successor lists the queue.
+- connect-digest, connect-sasl: a connect, a login and a close. SASL uses DIGEST-MD5.
+- close: a member that is removed. A round is the closing of the sessions.
+
+The round trips go through a follower, and the benchmark does not check that a sync is linearizable.
+
+- set-beside-syncs: a setData, while three other clients of the follower call sync without a pause.
+- reconnect: a client resumes its session on the next follower, and reads a znode there.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,12 @@
 
 A JVM compiles its code while it runs, and its rate can stay on a plateau for many seconds before it
 rises again. No rule can tell a plateau from the end, so a new JVM also has a minimum time.
+
+A server is warm for a case if the median of its last three windows is at most 10% above the median
+of the three before. A row is cold if a warm-up reaches its limit: 60 s per member for the mixed
+load, and 40 s for a case. It is also cold if Apache ZooKeeper's rate rises during the rounds, and
+again when they are repeated: each third is faster than the one before, and the last beats the first
+by more than 20%.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""What clients notice of elections: docs/development/tests.md."""
+"""What clients notice of elections: docs/development/performance.md."""

@@ -1,4 +1,14 @@
-"""An ensemble with its clients, the rounds that are played on it, and their table."""
+"""An ensemble with its clients, the rounds that are played on it, and their table.
+
+Three voters run with `tickTime=2000` and `syncLimit=5`, and zkd has one front-end. Each kind of
+fault gets 13 rounds. Apache ZooKeeper gets only 3 with a leader that is frozen or cut off, because
+each takes `syncLimit`. Only the kind `cut` needs root.
+
+A third of the clients each use kazoo, the Java client, and Curator with a LeaderLatch. They have a
+session timeout of 30 s, write twice a second, and watch each other's znodes. Every tenth pipelines
+its writes. The Java client's pause after its last server is turned off. No write may be executed
+twice, lost or reordered.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,16 @@ The leader checks ACLs, quotas and tenants only for the requests of clients, and
 audited. So the parts of a plan become creates, deletes, setData and setACL, each for the version
 that the plan has seen. No request sets a version. The counters of sequential names are listed
 apart, because a restored name would block its parent's next sequential create for ever.
+
+A skipped znode has one of these reasons:
+
+- ephemeral: it was ephemeral then, or is a present ephemeral znode that is in the way.
+- omitted: `history.omit` has left out its value. If it is missing, its descendants stay missing.
+- unreadable: it is closed to the user, then or now. Its descendants are neither listed nor written.
+- unwritable: the user lacks a permission at that point of the restore. Data and ACL are restored
+  together or not at all, unless the request names an operation.
+- not_empty: it would be deleted, but a skipped child remains.
+- type: it has another type now, and keeps it. Its data, ACL and children are restored.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Run the published tests of Apache ZooKeeper and Curator: docs/development/published-tests.md."""
+"""Run the published tests of Apache ZooKeeper and Curator: docs/development/tests.md."""
 
 from __future__ import annotations
 

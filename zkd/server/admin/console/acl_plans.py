@@ -1,6 +1,11 @@
 """Plans one edit of all ACLs in a subtree. Pure.
 
 A subtree has many znodes and usually few different ACLs, so each ACL is edited and compared once.
+
+A znode is skipped if it is closed to the caller (`unreadable`, with its descendants), if it does
+not grant ADMIN (`no_admin`), if its ACL would be `empty` or `too_long`, or if it keeps an entry
+that the server would refuse (`invalid`). The mode `remove` drops an entry that has no permission
+left.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 An entry names only znodes that the caller could have found by listing from the requested path,
 under the rules of history_routes.py. Its counts include all znodes, as getAllChildrenNumber does.
+
+An entry's `tops` counts the changed znodes whose parents did not change. `complete` is false if the
+action reaches back beyond the search's limits, or if the page has cut a run. The page offers no
+undo of an incomplete deletion. What a session does to its own ephemeral znodes is left out, if
+their creation is among the transactions that are read together.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Each reads the subtree from the tree file, as it was at one zxid. The formats are the ones of
 `zkd subtree` (zkd/ops/client/subtree), and batches.py writes.
+
+An undo of a deletion is prevented by a missing CREATE or a tenant's paths, by a history that lacks
+the tree or a value, by the limits of a plan, by a quota that is already exceeded, by counters while
+Apache ZooKeeper leads, or by a container or TTL parent that the caller could not restore.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The routes that read the tree: children, search, a znode, the size of a subtree."""
+"""The routes that read the tree: children, search, a znode, the size of a subtree.
+
+A front-end sorts children by name, and in any order up to 1,000. Otherwise each page is read from
+the tree file. A cursor has the rank and the name of the last child, so the server keeps no state.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 A login that outlasts a request, in a cookie or in an open stream, is checked again while it is
 used. `zkd/server/admin/gate.py` decides what the identities allow. No login has a timer.
-docs/development/logins.md, "The admin port", has the rules.
+docs/development/access.md, "The admin port", has the rules.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The order in which connections get room for a large request or reply, and when they lose it.
 
-intake.py and unread.py share these rules. Their reasons are in docs/development/overload.md.
+intake.py and unread.py share these rules. See docs/development/architecture.md, "Overload".
 """
 
 from __future__ import annotations

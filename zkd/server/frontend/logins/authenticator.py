@@ -13,6 +13,9 @@ watches or unanswered requests, because their events and replies must not reach 
 A connection is *undecided* if an auth plugin has not answered `on_connect` in time. It is served
 with the identity `undecided:SCHEME`, and gets OPERATIONTIMEOUT where an ACL would refuse it. The
 plugin is asked again periodically.
+
+A connection is held until a later iteration of the loop after any login, so a client that sends
+many logins gets one for each iteration.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The logins of a front-end's connections over time: renewal, recheck, expiry and revocation.
 
-Requests see only a connection's `identities` and `login_ends` (docs/development/logins.md).
+Requests see only a connection's `identities` and `login_ends` (docs/development/access.md).
 """
 
 from __future__ import annotations

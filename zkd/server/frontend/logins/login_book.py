@@ -1,4 +1,4 @@
-"""A connection's logins, with their identities and expiry times (docs/development/logins.md)."""
+"""A connection's logins, with their identities and expiry times (docs/development/access.md)."""
 
 from __future__ import annotations
 

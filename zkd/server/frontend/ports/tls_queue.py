@@ -2,7 +2,8 @@
 
 Clients give up a connect after a few seconds, and try again. In a long queue, the oldest client
 would therefore leave just after the server has worked for it. So the newest client is served first,
-and a handshake that has begun is finished before most new ones. See docs/development/overload.md.
+and a handshake that has begun is finished before most new ones.
+See docs/development/architecture.md, "TLS handshakes".
 """
 
 from __future__ import annotations
