@@ -1,4 +1,8 @@
-"""More TLS clients than a front-end can shake hands with in a session timeout."""
+"""More TLS clients than a front-end can shake hands with in a session timeout.
+
+In the suite `scale`, 10,000 clients with a timeout of 30 s return to one front-end of a follower,
+without tickets. They give up a connect after 10 s, but never their sessions. No session may expire.
+"""
 
 from __future__ import annotations
 
