@@ -19,15 +19,15 @@ ROOT = Path(__file__).parents[1]
 # The order of the navigation. A page of docs/ that is not named here is listed under "Reference".
 GROUPS = {
     "Start": (
-        "README getting-started how-it-works faq limitations "
+        "README getting-started how-it-works limitations "
         "install kubernetes migration compatibility performance"
     ),
-    "Operate": "ensembles members guarantees regions operations monitoring console limits tenants",
+    "Operate": "ensembles regions operations monitoring apply limits",
     "Secure": "secure-ensemble security tls sasl ../SECURITY",
-    "Protect data": "reliability backup restore history repair",
-    "Troubleshoot": "runbooks/README diagnosis sql traces",
-    "Develop": "clients testing plugins plugin-values change-stream",
-    "Applications": "applications/*",
+    "Protect data": "undo backup restore repair",
+    "Troubleshoot": "runbooks/README diagnosis",
+    "Develop": "clients plugins http",
+    "Applications": "applications applications/*",
 }
 
 project = "zkd"

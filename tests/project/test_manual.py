@@ -43,9 +43,14 @@ def test_the_readme_has_the_figures_of_the_pages_that_it_links_to():
     shown = table(section("README.md", "Beside Apache ZooKeeper"))
     for words, case in HEADLINE_CASES.items():
         ours, theirs = shown.pop(next(name for name in shown if words in name))
-        assert ours == measured[case][3]
+        assert ours == measured[case][2]
         assert f"{theirs} for" in results
         assert round(int(ours.replace(",", "")) / int(theirs.replace(",", "")), 2) == ratios[case]
+    readme = section("README.md", "Beside Apache ZooKeeper")
+    for case in "set 64x1", "set 1x1":
+        on_another_processor = re.search(rf"(\d\.\d\d) for `{case}`", results)[1]
+        assert measured[case][0] in readme
+        assert on_another_processor in readme
     for name, figures in shown.items():
         page, anchor = re.search(r"\]\((.+)#(.+)\)", name).groups()
         row = r"(?: s)? \| ".join(re.escape(figure.split()[0]) for figure in figures)

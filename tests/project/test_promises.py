@@ -20,8 +20,8 @@ def test_the_list_has_the_claims_of_the_readme():
     assert [claim for claim in headlines if claim not in PROMISES["readme"]] == []
 
 
-def test_the_list_has_the_rows_of_the_page_on_reliability():
-    rows = table(section("docs/reliability.md", "Promises"))
+def test_the_list_has_the_rows_of_the_table_of_promises():
+    rows = table(section("docs/how-it-works.md", "Promises"))
     plain = [re.sub(r"\[(.*?)\]\(.*?\)", r"\1", row).removesuffix(" (limits)") for row in rows]
     assert plain == list(PROMISES["reliability"])
 

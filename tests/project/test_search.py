@@ -23,7 +23,7 @@ TERMS = {
     "grafana dashboard": "monitoring",
     "jute.maxbuffer": "limits",
     "audit log": "security",
-    "split brain": "guarantees",
+    "split brain": "how-it-works",
     "already in use": "runbooks/does-not-start",
     "no space left": "runbooks/disk-full",
     "high memory usage": "runbooks/out-of-memory",

@@ -64,7 +64,7 @@ def test_each_module_of_zkd_reruns_a_suite():
         ("zkd/server/admin/console/static/app.js", {"console", "security"}),
         ("conf/helm/zkd/values.yaml", {"packages"}),
         ("docs/runbooks/disk-full.md", {"operation"}),
-        ("docs/reliability.md", set()),
+        ("docs/how-it-works.md", set()),
         ("tests/integration/ensembles/test_rejoin.py", set()),
         ("tests/release/programs.py", set()),
         ("zkd/__init__.py", set(SUITES)),

@@ -45,8 +45,11 @@ Results = Sequence[tuple[Run, Mapping[str, Result]]]
 
 
 def page(run: Run) -> str:
-    """The application's page, relative to docs/."""
-    return f"applications/{run.name.partition('-')[0]}.md"
+    """The application's page or section, relative to docs/."""
+    name = run.name.partition("-")[0]
+    if name in ("kafka", "clickhouse"):
+        return f"applications/{name}.md"
+    return "applications.md#" + run.application.lower().replace("'", "").replace(" ", "-")
 
 
 def title(run: Run, docs: str = "") -> str:

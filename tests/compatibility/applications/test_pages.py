@@ -23,13 +23,14 @@ def test_the_table_has_every_run_as_it_is_defined():
 
 
 def test_the_manual_lists_exactly_these_applications_with_their_versions():
-    section = (ROOT / "docs/compatibility.md").read_text().split("\n## ")[1]
-    assert set(re.findall(r"(?m)^- (.*)", section)) == {table.title(run) for run in RUNS}
+    """In the table of what has been tested, only the applications' rows begin with a version."""
+    listed = re.findall(r"(?m)^\| ([^|]*\d) \|", (ROOT / "docs/limitations.md").read_text())
+    assert set(listed) == {f"{run.application} {run.version}" for run in RUNS}
 
 
 def test_the_readme_names_exactly_these_applications_with_their_pages():
     opening = (ROOT / "README.md").read_text().partition("\n## ")[0]
-    assert dict(re.findall(r"\[([^]]+)\]\(docs/(applications/\w+\.md)\)", opening)) == PAGES
+    assert dict(re.findall(r"\[([^]]+)\]\(docs/(applications[^)]+)\)", opening)) == PAGES
 
 
 def test_a_failure_shows_in_the_table_and_gives_no_ratio():

@@ -46,7 +46,7 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     option("--switch-off", [], "only show that a run fails without a safeguard", choices=removable)
     option("--verbose", False, "print each episode as it begins")
     option("--plan", False, "only print the seed's plan")
-    option("--publish", False, f"only summarize {RESULTS} in docs/reliability.md")
+    option("--publish", False, f"only summarize {RESULTS} in docs/how-it-works.md")
     given = command.parse_args(arguments)
     if not 10 <= given.heals_within <= 600:
         command.error("--heals-within takes 10 to 600 seconds")

@@ -1,4 +1,4 @@
-"""The results of runs as JSON lines, and their summary in docs/reliability.md."""
+"""The results of runs as JSON lines, and their summary in docs/how-it-works.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.faults.nemesis.kinds import KINDS, Aim
 
-PAGE = Path(__file__).parents[3] / "docs" / "reliability.md"
+PAGE = Path(__file__).parents[3] / "docs" / "how-it-works.md"
 BEGIN, END = "<!-- nemesis: begin -->\n", "<!-- nemesis: end -->"
 
 

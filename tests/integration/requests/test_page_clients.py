@@ -13,7 +13,7 @@ SERVERS = "zk1:2181,zk2:2181,zk3:2181"
 
 
 def test_the_examples_work() -> None:
-    page = (ROOT / "docs" / "clients.md").read_text()
+    page = (ROOT / "docs" / "clients.md").read_text().partition("## Test your application")[0]
     assert SERVERS in page
     names: dict[str, Any] = {}
     with server() as one:
