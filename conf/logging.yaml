@@ -29,7 +29,8 @@ outputs:
 
   # A file shared by all server processes. {server} is the name of the configuration.
   # At `size`, it is rotated to .1, .2 and so on, and `keep` old files are kept. Use size 0 with
-  # logrotate. A new file gets the owner, group and mode of the previous file.
+  # logrotate. A new file gets the owner, group and mode of the previous file. In a directory
+  # other than /var/log/zkd, set its group and its setgid bit (chmod g+s) to keep the group.
   #- to: file
   #  path: /var/log/zkd/{server}.log
   #  format: json
@@ -37,6 +38,7 @@ outputs:
   #  keep: 5
 
   # Structured, searchable fields: journalctl ZKD_EVENT=session.expired ZKD_SESSION=0x...
+  # An entry has MESSAGE, PRIORITY, ZKD_EVENT, ZKD_PROCESS, ZKD_SERVER, and each field as ZKD_NAME.
   # Remove the stderr output if you use this, or every line is logged twice.
   #- to: journald
   #  tag: zkd

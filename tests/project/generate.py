@@ -83,14 +83,6 @@ def _between(mark: str, commands: Mapping[str, click.Context]) -> str:
     return f"\n{text}\n"
 
 
-def _table(commands: Mapping[str, click.Context]) -> str:
-    rows = ["| Command | Description |", "|---|---|"]
-    for name, context in commands.items():
-        anchor = name.replace(" ", "-")
-        rows.append(f"| [`{name}`](#{anchor}) | {_paragraphs(context)[0]} |")
-    return "\n".join(rows) + "\n"
-
-
 def _shell_commands(_: Mapping[str, click.Context]) -> str:
     """The table of what the shell's `help COMMAND` prints."""
     rows = ["| Command | Description |", "|---|---|"]
@@ -122,17 +114,9 @@ def _common(connects: float | None) -> dict[str, str]:
 def _usage(context: click.Context) -> str:
     usage = _help(context).partition("\n")[0].removeprefix("Usage: ")
     parts = [f"`{usage}`", *_paragraphs(context)]
-    own = dict(_options(context))
-    links = [
-        f"[{kind} options](#{kind}-options)"
-        for kind, common in (("server", _SERVER), ("connection", _CONNECTION))
-        if common.keys() & own.keys()
-    ]
-    own = {key: text for key, text in own.items() if key not in _SERVER | _CONNECTION}
-    if own:
+    common = {*_SERVER.items(), *_CONNECTION.items(), ("--json", "Print a JSON object.")}
+    if own := dict(option for option in _options(context) if option not in common):
         parts.append(_option_table(own))
-    if links:
-        parts.append(f"Also takes the {' and the '.join(links)}.")
     return "\n\n".join(parts) + "\n"
 
 
@@ -146,10 +130,10 @@ def _help(context: click.Context) -> str:
 
 
 def _paragraphs(context: click.Context) -> list[str]:
-    """What the help says between the usage and the options; indented lines are commands to type."""
+    """What the help says between the usage and the options; examples become a typed block."""
     text = _help(context).partition("\n\n")[2].partition("\nOptions:\n")[0]
-    parts = [" ".join(part.split()) for part in text.strip().split("\n\n")]
-    return [f"`{part}`" if part.startswith("zkd ") else part for part in parts]
+    parts = inspect.cleandoc(f"\n{text}").split("\n\n")
+    return [f"```bash\n{p}\n```" if p.startswith("zkd ") else " ".join(p.split()) for p in parts]
 
 
 def _options(context: click.Context) -> Iterator[tuple[str, str]]:
@@ -170,7 +154,6 @@ def _cell(text: str) -> str:
 _SERVER = _common(None)
 _CONNECTION = {key: text for key, text in _common(1).items() if key not in _SERVER}
 _TABLES: Mapping[str, Callable[[Mapping[str, click.Context]], str]] = {
-    "commands": _table,
     "shell commands": _shell_commands,
     "error codes": lambda _: _codes("errors"),
     "problem codes": lambda _: _codes("problems"),

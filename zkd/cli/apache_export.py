@@ -28,7 +28,8 @@ from zkd.storage.apache.log_file import FOLDER
 )  # fmt: skip
 @options.format_file()
 @options.myid(
-    "Server ID to write to the myid file. [default: the ID of the zkd server]",
+    "Server ID to write to the myid file. To seed a new ensemble, stop one zkd server, and export "
+    "it once for each new member. [default: the ID of the zkd server]",
     type=click.IntRange(0, ID_MAX),
 )
 @options.as_json(
@@ -47,13 +48,15 @@ def export(
 ) -> None:
     """Export a server's data in Apache ZooKeeper's format.
 
-    The command creates a version-2 directory in DATADIR and in DATALOGDIR, and never overwrites
-    existing data. Apache ZooKeeper can start from these directories, standalone or as a member.
-    Select the zkd server with --server or --data. It may be running or stopped.
+    The command creates and verifies a version-2 directory in DATADIR and in DATALOGDIR, and never
+    overwrites existing data. Only the owner of the directory can read the files. Select the zkd
+    server with --server or --data. It may be running or stopped.
 
-    A DATADIR that looks like a znode path is refused: a new directory directly under /, a directory
-    whose parent is missing, or the path of an existing znode. Write DATADIR/version-2 to use it
-    anyway. To export a subtree, use `zkd subtree export`.
+    Apache ZooKeeper can start from these directories, standalone or as a member. First set the Java
+    properties that the command prints, or it may delete TTL znodes.
+
+    A DATADIR that looks like a znode path is refused; write DATADIR/version-2 to use it anyway. To
+    export a subtree, use `zkd subtree export`.
     """
     if snapshot is not None and target.is_named:
         raise click.UsageError("specify either --snapshot or a server, not both")

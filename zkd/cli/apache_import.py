@@ -40,7 +40,8 @@ _DIGEST = {
 )
 @click.option(
     "--accept-digest", is_flag=True,
-    help="Import even if the tree does not match the digest that Apache ZooKeeper recorded.",
+    help="Import even if the tree does not match the digest that Apache ZooKeeper recorded. If "
+    "its JVM does not use UTF-8, it records a wrong digest for non-ASCII paths.",
 )  # fmt: skip
 @options.as_json(
     "Print a JSON object with snapshot, snapshot_zxid, zxid, data_dir, data_log_dir, nodes, "
@@ -53,9 +54,13 @@ def import_(
 ) -> None:
     """Import Apache ZooKeeper data directories into a stopped server.
 
-    DATADIR and DATALOGDIR are the directories of a stopped Apache ZooKeeper server, or their
-    version-2 subdirectories. They are not modified. After the import, every znode is compared with
-    the source.
+    DATADIR and DATALOGDIR are the directories of Apache ZooKeeper, or their version-2
+    subdirectories. They are not modified. Stop that server first: the command can miss one that is
+    idle or runs as another user.
+
+    The command reads the newest intact snapshot, all later transactions, the epoch files and myid.
+    Znodes keep their data, ACL, type and Stat; sessions and quotas are kept too. Every znode is
+    then compared with the source.
 
     Select the zkd server with --server or --data. The default is the server that `zkd serve` starts
     in the current directory without a CONFIG. To import a subtree, use `zkd subtree import`.

@@ -117,6 +117,9 @@ def backup(
     override `backup.to`, `backup.put` and the related keys.
 
     With --follow, the command retries after errors.
+
+    \b
+    zkd backup --to backups
     """
     lower_priority()
     job.prepare_writing(create=click.get_current_context().params["to"] is not None)
@@ -191,6 +194,9 @@ def listing(job: BackupJob, as_json: bool) -> None:
     A timeline is an unbroken run of one server's log. A restore, or a backup from another member,
     starts a new timeline. The command reads only file names; use `zkd backup verify` to check the
     contents. SERVER may also be a backup directory.
+
+    \b
+    zkd backup list backups
     """
     rows = ranges(job)
     if as_json:
@@ -234,6 +240,9 @@ def verify(job: BackupJob, scratch: Path | None, as_json: bool) -> None:
 
     Exit status: 0 if the backup is good, 1 if files are missing or damaged, 2 if it could not be
     checked.
+
+    \b
+    zkd backup verify backups
     """
     lower_priority()
     folder = scratch or Path(os.getenv("TMPDIR") or "/var/tmp")

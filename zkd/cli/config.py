@@ -45,7 +45,10 @@ def config() -> None:
 @click.option("--strict", is_flag=True, help="Treat unknown keys as errors.")
 @click.option(
     "--text-only", is_flag=True,
-    help="Check only the text, without this host's files, addresses and plugins; for CI.",
+    help="Check only the text, without this host's files, addresses and plugins; for CI. The file "
+    "passes if it is valid for at least one member. A dynamic file is checked only if it is "
+    "beside zoo.cfg. Values that only a plugin understands are not checked. A key that only fills "
+    "in a ${NAME} of the JAAS file is reported as unknown, unless you write jaas.property.NAME.",
 )  # fmt: skip
 @click.option("--all", "everything", is_flag=True, help="Also show the keys that are not set.")
 @click.option(
@@ -121,7 +124,11 @@ def keys() -> None:
 
 @config.command("sample")
 def sample_() -> None:
-    """Print a sample configuration file with the description and default of every key."""
+    """Print a sample configuration file with the description and default of every key.
+
+    \b
+    zkd config sample > all-keys.cfg
+    """
     click.echo(sample(), nl=False)
 
 

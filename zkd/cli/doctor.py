@@ -143,6 +143,9 @@ def digest(target: Target, advance: bool, as_json: bool) -> None:
 
     Exit status: 0 if all trees are equal, 1 if they differ, 2 if a server did not respond or there
     is no common zxid.
+
+    \b
+    zkd doctor digest -s localhost:2181
     """
     names = servers_of(target)
     trees = compare_trees(target, names, advance=advance)
@@ -244,6 +247,9 @@ def bundle(
 
     Run it on the server's host, as the server's user or as root. The server may be running, hung or
     stopped. The command lists whatever it could not collect.
+
+    \b
+    zkd doctor --bundle support.tar.gz
     """
     from zkd.ops.diagnosis.bundle import write_bundle
 

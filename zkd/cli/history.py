@@ -57,7 +57,11 @@ class _Operation(click.Choice):  # type: ignore[type-arg]
 @options.session()
 @options.last()
 @options.with_data("Also show the data that was written.")
-@options.as_json("Print one JSON object per change.")
+@options.as_json(
+    "Print one JSON object per change. Its fields include time, operation, version, data_bytes, "
+    "identity, cause, server (the member that received the write) and address. If address is null, "
+    "author_unknown says why."
+)
 def history(
     path: str,
     target: Target,
@@ -78,6 +82,9 @@ def history(
     A point in time is a zxid, an age such as 15m, 2h or 3d, or a time such as 2026-01-31T12:00:00Z,
     02:00 (the most recent), yesterday (the start of the day) or 'yesterday 14:30'. A time without a
     zone is in UTC.
+
+    \b
+    zkd history /app -R --since 1h --with-data
     """
     config = None if target.stored else target.files
     wanted = Wanted(path, recursive, operations, session)

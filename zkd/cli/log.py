@@ -66,20 +66,20 @@ def log() -> None:
 def dump(target: Target, last: int | None, with_data: bool, as_json: bool, **which: Any) -> None:
     """Print the transactions in a transaction log, one per line.
 
-    SERVER may also be a log file or a directory that contains a log, from zkd or Apache ZooKeeper
-    (version-2/log.*). The server may be running; nothing is modified or locked. On an ensemble
-    member, the last transactions may not be committed yet.
+    SERVER may also be a log file or its directory, from zkd or Apache ZooKeeper (version-2/log.*).
+    Nothing is modified or locked. A member's last transactions may not be committed yet. `zkd
+    history` reaches further back than the log (log.retain), and shows the clients.
 
-    In the Op column, `multi: delete` is a deletion in a multi, `closeSession: delete` removes a
-    session's ephemeral znodes, and `error` is a rejected write, with the reason in Result. Bytes is
-    the size of the transaction without its header. Version is the data or ACL version after the
-    change.
-
-    A zkd server keeps log.retain transactions (100,000 by default). `zkd history` reaches further
-    back and shows the clients. --since and --until take the same points in time as `zkd history`.
+    In the Op column, `closeSession: delete` removes a session's ephemeral znodes, and `error` is a
+    rejected write. Bytes is the size of the transaction without its header. Version is the data or
+    ACL version after the change.
 
     Checksum errors, missing transactions and a torn end of file are reported on standard error, and
     the other transactions are printed. Exit status: 1 if the log is damaged.
+
+    \b
+    zkd log dump --path /app/b
+    zkd log dump --json --with-data --last 2
     """
     faults = FaultPrinter()
     wanted = Selection(**which)
@@ -171,6 +171,9 @@ def stats(target: Target, as_json: bool, **which: Any) -> None:
     time are specified as for `zkd log dump`.
 
     Exit status: 1 if the log is damaged.
+
+    \b
+    zkd log stats
     """
     faults = FaultPrinter()
     wanted, statistics = Selection(**which), LogStatistics()

@@ -46,7 +46,12 @@ _STATES = {
 @options.yes("Switch back although sessions will end, or the settings or old files have changed.")
 @options.accept_log_end("If the old log is damaged or truncated, import as much as can be read.")
 @options.server(options.ANSWER_S, argument=False, new_data=True)
-@options.as_json("Print a JSON object with state and config, and the plan if one was made.")
+@options.as_json(
+    "Print a JSON object with state and config, and the plan if one was made. state is ready, "
+    "blocked, interrupted, migrated or switched_back. A finding with the level error is an "
+    "obstacle. Each of settings has a key, value, where, note and fate, which is carried, changed "
+    "or no_effect."
+)
 @rights.private()
 def migrate(
     source: Path | None, forward: bool, back: bool, settings: dict[str, str], output: Path,

@@ -20,6 +20,9 @@ def new(plugin: str, directory: Path, as_json: bool) -> None:
 
     KIND is auth, observer, snapshot or metrics. The project has the manual's example of that kind.
     DIRECTORY is created if necessary. No file is overwritten, and nothing is installed.
+
+    \b
+    zkd plugins new auth.token token-plugin
     """
     files = [str(path) for path in write_project(plugin, directory)]
     if as_json:

@@ -15,20 +15,27 @@ _TITLES = ("Time", "Client", "Session", "Op", "Path", "Bytes", "Together", "ms",
 @options.server()
 @options.last("Number of requests to show.", default=50)
 @options.session()
-@options.path("Only requests at or below this path, including older writes.")
+@options.path(
+    "Only requests at or below this path. The transaction log adds older writes from all members, "
+    "and at least half of the lines are writes if there are enough. Only the client's own server "
+    "knows its address, and only until that server restarts."
+)
 @options.as_json()
 def requests(
     target: Target, last: int, session: int | None, path: str | None, as_json: bool
 ) -> None:
     """Show the recent requests of a running server on this host, oldest first.
 
-    With --path or --session, the command also shows writes from the transaction log. With --path,
-    at least half of the lines are writes if there are enough. To find out who changed or deleted a
-    znode, use `zkd history`.
+    Under load, the list is a sample, unless messageTracker.Enabled is true. With --path or
+    --session, the command also shows writes from the transaction log. To find out who changed or
+    deleted a znode, use `zkd history`.
 
-    Bytes is the size of the request, without its reply. For a write or a long listing, ms is only
-    the time until the front-end forwarded or began it. The total duration of a slow request is in
-    the server log.
+    Bytes is the size of the request, without its reply. Together is the number of requests that
+    arrived and were answered as one batch. For a write or a long listing, ms is only the time until
+    the front-end forwarded or began it. The total duration of a slow request is in the server log.
+
+    \b
+    zkd requests --path /app
     """
     rows = last_requests(target.sockets, last, session, path, terminal.tell)
     if as_json:

@@ -149,14 +149,24 @@ class RestoreArguments:
 @options.timeline()
 @options.from_backup("Restore from the backup that is configured in CONFIG.")
 @options.path("Restore only this subtree, on a running server.")
-@click.option("--live", "is_live", is_flag=True, help="Restore the whole tree on a running server.")
+@click.option(
+    "--live",
+    "is_live",
+    is_flag=True,
+    help="Restore the whole tree on a running server. On a terminal, the command asks before it "
+    "changes or deletes znodes.",
+)
 @options.only_missing("With --path or --live: do not change existing znodes.")
 @click.option(
     "--delete-ephemerals",
     is_flag=True,
     help="With --path or --live: delete conflicting ephemeral znodes, even held locks.",
 )
-@options.plan()
+@options.plan(
+    "Show what would be done; change nothing. The plan fails as the restore would if the source "
+    "is unsuitable. Alone, this option plans --live for a running server and --replace for a "
+    "stopped one. With --keep-log, it does not replay the log."
+)
 @options.yes("With --live: do not ask for confirmation on a terminal.")
 @click.option("--other-ensemble", is_flag=True, help="Accept data from another ensemble.")
 @click.option(
@@ -164,7 +174,11 @@ class RestoreArguments:
     is_flag=True,
     help="Repair a damaged tree: restore the snapshot, then replay the server's own log.",
 )
-@options.replace("Replace a stopped server's data, including its log.")
+@options.replace(
+    "Replace a stopped server's data, including its log. A server with data needs this option or "
+    "--keep-log. The old files are moved to a replaced-* directory in dataDir. All sessions are "
+    "closed, and new transactions get higher zxids than any known zxid."
+)
 @click.option(
     "--undo",
     "undoes",
@@ -178,45 +192,37 @@ class RestoreArguments:
 )
 @options.keep_sessions("Keep the sessions when restoring a stopped server.")
 @options.format_file()
-@options.as_json()
+@options.as_json(
+    "Print a JSON object. Its fields include time, timeline, ensemble_id and passed_over (the "
+    "skipped timelines). A plan warns if the server's present state would cause a refusal "
+    "(refusal), if sessions expire (sessions_expire), and if the other members will reject this "
+    "one (rejected_by_members). The plan, --path and --live name who gains access to an existing "
+    "znode (widened_acls), and the quotas and tenant limits that are exceeded (exceeded_limits). "
+    "No limit stops a restore. Checking tenants requires the CONFIG, and damage can prevent all "
+    "checks (tenants_checked). --path and --live also name the znodes that do not get their "
+    "earlier state (kept), those that stay more open than they were (more_open), and the "
+    "ephemerals that open sessions have lost (lost_ephemerals). exact is true if nothing is still "
+    "different."
+)
 @rights.private()
 @unwound_on_sigterm()
 def restore(**values: Any) -> None:
     """Restore the tree, or a subtree, to a point in time.
 
-    To undo a recent mistake, use `zkd undo PATH`, which shows its plan and asks first.
+    SOURCE is a backup directory, a snapshot, a tree-N.db file, or the CONFIG or dataDir of a server
+    with a history. The default is the server's own history. A history requires --at or --before. A
+    backup is restored to its latest state by default.
 
-    SOURCE is a backup directory, a snapshot in any installed format, or a tree-N.db file. If it is
-    the CONFIG or dataDir of another server, that server's history is used. Without SOURCE, the
-    server's own history is used. A history requires --at or --before. A backup is restored to its
-    latest state by default.
+    With --path or --live, a running ensemble applies the changes as ordinary transactions.
+    Otherwise the server must be stopped, and the default SERVER for a SOURCE is never the installed
+    service. To undo a recent mistake, use `zkd undo PATH`.
 
-    With --path or --live, the server must be running, and the changes are applied to its ensemble
-    as ordinary transactions. On a terminal, --live asks before it changes or deletes znodes.
+    Exit status: 1 if znodes are skipped because the history omits their values (history.omit). A
+    stopped server cannot be restored from such a history.
 
-    Otherwise the server must be stopped. If it already has data, specify --replace or --keep-log.
-    Nothing is deleted: the old files are moved to a replaced-* directory in dataDir, and `zkd
-    restore --undo -s CONFIG` puts them back. Unless the log is kept, all sessions are closed and
-    new transactions get higher zxids than any known zxid.
-
-    --plan fails as the restore would if the source is unsuitable. It warns if the server's present
-    state would cause a refusal (`refusal` in JSON), if sessions expire (`sessions_expire`), and if
-    the other members will reject this one (`rejected_by_members`). Alone, it plans --live for a
-    running server and --replace for a stopped one. With --keep-log, it does not replay the log.
-
-    The plan, --path and --live name who gains access to an existing znode (`widened_acls`), and the
-    quotas and tenant limits that are exceeded (`exceeded_limits`). No limit stops a restore.
-    Checking tenants requires the CONFIG, and damage can prevent all checks (`tenants_checked`).
-
-    With --path or --live, the output also says what is still different: the znodes that do not get
-    their earlier state (`kept`), those that stay more open than they were (`more_open`), and the
-    ephemerals that open sessions have lost (`lost_ephemerals`). `exact` is true if nothing is.
-
-    When SOURCE is restored to a stopped server, the default SERVER is the one that `zkd serve`
-    starts in the current directory, never the installed service.
-
-    A history may omit values (history.omit). With --path or --live, such znodes are then skipped
-    and listed, and the exit status is 1. A stopped server cannot be restored from that history.
+    \b
+    zkd restore backup.zkd --replace
+    zkd restore --undo
     """
     args = RestoreArguments(**values)
     with _hinting_at_path(args):

@@ -46,6 +46,9 @@ def sessions(
     or observer reports expires_in_ms as null.
 
     --callers also lists clients that have left. It covers all members, also with --json.
+
+    \b
+    zkd sessions --callers --since 2h
     """
     if (callers and session is not None) or (not callers and (since or refused)):
         raise click.UsageError("--since and --refused require --callers, which excludes --session")
@@ -145,6 +148,9 @@ def shed(percent: float, target: Target, as_json: bool) -> None:
 
     The clients keep their sessions and reconnect, mostly to other servers. Use this to drain a
     server before you stop it, or to rebalance clients.
+
+    \b
+    zkd shed --percent 30
     """
     closed, left = shed_at(target.sockets, percent)
     count = sum(closed.values())

@@ -48,7 +48,17 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 @click.option("-client-configuration", "java_file", type=options.FILE, hidden=True)
 @click.option("-r", "--read-only", is_flag=True, help="Accept a server in read-only mode.")
 @options.yes("Do not ask before deleteall deletes more than 1,000 znodes.")
-@options.as_json("Print the result as JSON.")
+@options.as_json(
+    "Print the result of a single read command as one JSON object. A command on a znode has path. "
+    "ls has children, and with -s also stat. ls -R has paths, and not_readable for znodes whose "
+    "children are hidden. get has data (data_base64 if it is not UTF-8) and stat. getAcl has acl "
+    "(scheme, id, permissions) and stat. stat, config and version have a field of their own name, "
+    "and config also stat. getEphemerals has ephemerals, getAllChildrenNumber has count, whoami "
+    "has identities (scheme, user), and listquota has limits and usage. A stat has ZooKeeper's "
+    "fields, with times in milliseconds since 1970. czxid_hex, mzxid_hex, pzxid_hex and "
+    "ephemeralOwner_hex repeat its 64-bit numbers as strings, because JavaScript and jq round "
+    "them."
+)
 @click.argument("words", nargs=-1, metavar="[COMMAND [ARGUMENT]...]", shell_complete=_complete)
 @click.pass_context
 def shell(
@@ -65,17 +75,21 @@ def shell(
 
     Without COMMAND, the shell reads commands from the terminal or standard input; `help` lists
     them. -s HOST:PORT may also follow the command. If the addresses end in a /chroot, all paths are
-    relative to it.
-
-    Unlike in zkCli, `set` and `create` take their data from --file FILE (- for standard input), and
-    `get` and `ls` print each change until Ctrl-C with --follow.
+    relative to it. zkCli's options -server, -timeout MS, -waitforconnection and
+    -client-configuration FILE also work.
 
     On a terminal, Tab completes commands, options and paths. Ctrl-C cancels a line, and Ctrl-D
-    exits. The prompt shows the server, the connection state and the line number. The history is
-    saved in $XDG_STATE_HOME/zkd/shell-history (by default under ~/.local/state), which only you can
-    read. `addauth` lines are not saved.
+    exits. The history is saved in $XDG_STATE_HOME/zkd/shell-history (by default under
+    ~/.local/state), which only you can read. `addauth` lines are not saved.
 
-    Exit status: 0 if the (last) command succeeded, 127 if it is unknown, 1 if it failed.
+    Exit status: 0 if the (last) command succeeded, 127 if it is unknown, 1 if it failed or no
+    server responds.
+
+    \b
+    zkd shell create /app 'some data'
+    zkd shell ls -R /
+    zkd shell --json get /app
+    printf 'create /app/a\\ncreate /app/b\\n' | zkd shell -s localhost:2181
     """
     behind, words = server_behind(words)
     _refuse_options_behind(context, words)

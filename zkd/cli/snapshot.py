@@ -53,7 +53,10 @@ from zkd.storage.stagger import wait_for_slot
     help="For cron jobs and timers: remove old snapshots, and allow this one to be removed later.",
 )
 @options.settings()
-@options.as_json()
+@options.as_json(
+    "Print a JSON object with path, format, zxid, nodes, bytes, seconds, fresh (false if the file "
+    "existed) and removed."
+)
 def snapshot(
     target: Target,
     name: str,
@@ -69,6 +72,9 @@ def snapshot(
     members do not take snapshots at the same time.
 
     Use `zkd snapshot dump` and `zkd snapshot compare` to inspect snapshots.
+
+    \b
+    zkd snapshot --output backup.zkd
     """
     if scheduled and (target.is_named or "dataDir" not in settings):
         target.refuse_address()
@@ -133,6 +139,9 @@ def purge(
     of history. A manual snapshot is removed only by --remove, or after snapshot.keep.manual.
 
     The installed service is the default server only with --plan.
+
+    \b
+    zkd purge --retain 3 --plan
     """
     if names and count is not None:
         raise click.UsageError("--remove and --retain cannot be combined")

@@ -46,6 +46,9 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
     If SERVER is a server, the command prints its current tree, with every acknowledged write. If a
     member is stopped or behind, a warning names the last zxid. Redirect the output to a file
     instead of a pager, because the server's tree-N.db-wal grows until the command exits.
+
+    \b
+    zkd snapshot dump backup.zkd --path /app --with-data
     """
     count = size = 0
     with opened_tree(target, terminal.tell) as tree:
@@ -79,6 +82,9 @@ def compare(a: Path, b: Path, path: str | None, format_file: Path | None, as_jso
     A and B are each a snapshot, a tree-N.db file, a CONFIG or a dataDir.
 
     Exit status: 0 if the znodes are equal, 1 if they differ, 2 if a file cannot be read.
+
+    \b
+    zkd snapshot compare backup.zkd zkd-data
     """
     counts = DiffCounts()
     format_file = format_file or next(filter(is_configuration, (a, b)), None)

@@ -65,6 +65,9 @@ def sql(
 
     QUERY is one SQLite SELECT statement. If it is omitted, it is read from standard input. Queries
     are read-only. SERVER may also be a backup directory.
+
+    \b
+    zkd sql "SELECT count(*) FROM znodes"
     """
     if as_json and as_csv:
         raise click.UsageError("specify either --json or --csv, not both")

@@ -51,20 +51,19 @@ PORT_CLOSED = (
 def status(target: Target, wait: float, as_json: bool) -> None:
     """Show the state of running servers.
 
-    Serving is "yes" if clients can read and write. It is "no writes" if the server responds but
-    refuses writes: its disk is full, its storage process is restarting, or it is in read-only mode.
-    It is "no" if the server serves no clients or does not respond. Problems lists anything else
-    that needs attention, such as a tree without room to grow, damaged data or an old backup.
+    Serving is "yes" if clients can read and write, "no writes" if the server refuses writes, and
+    "no" if it serves no clients or does not respond. The reasons and other problems follow. On a
+    member's host, so do the other members' problems.
 
-    Several servers get a short table, with the reasons and problems below it. For all rows, name
-    one server or use --json. On a member's host, the problems of all other members follow.
-
-    The command uses four-letter commands, so it also works with Apache ZooKeeper as far as the
-    whitelist allows.
+    Several servers get a short table; --json has all rows. With Apache ZooKeeper, the output
+    depends on its whitelist of four-letter commands.
 
     Exit status: 0 if clients can read and write on every server that SERVER names, and none of them
     has a critical problem; otherwise 1. Other members do not count. A leader with leaderServes=no
     counts only if no other server is named.
+
+    \b
+    zkd status -s localhost:2181 --wait 20
     """
     found = checkup.awaited(target, wait)
     statuses = found.statuses

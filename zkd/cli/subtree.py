@@ -39,7 +39,12 @@ _COUNTERS = click.option(
     "--counters", type=click.Choice([importing.AUTO, importing.KEEP, importing.RESET]),
     default=importing.AUTO, show_default=True,
     help=f"auto keeps the sequence counters, and refuses if that takes over {STEPS_MAX:,} steps. "
-    "keep does not refuse. reset lets sequential names be used again.",
+    "keep does not refuse. reset lets sequential names be used again. Counters are advanced last, "
+    "also on existing znodes. Each step creates and deletes a child, which requires both "
+    "permissions. A counter is also raised above the names that end in a ten-digit number with a "
+    "leading 0. If that exceeds the limit of auto, or if the server refuses it, the parent gets "
+    "only the source's counter, with a warning. The limit for names also applies to keep, unless "
+    "the source is an export without counters.",
 )  # fmt: skip
 
 
@@ -56,21 +61,19 @@ def subtree() -> None:
 def export_(path: str, target: Target, output: Path | None) -> None:
     """Export the subtree at PATH to standard output, one JSON object per line.
 
-    Clients can keep writing during the export, so each znode is exported as it was when it was
-    read. Containers and TTL znodes are exported as persistent znodes, because servers do not reveal
-    these types to clients. An export of / omits /zookeeper, including the quotas, and ClickHouse
-    Keeper's /keeper. In the last line, `counters` has the next sequence number of each znode whose
-    persistent children do not account for it.
+    Clients can keep writing, so each znode is exported as it was when it was read. Containers and
+    TTL znodes become persistent, because servers do not reveal these types. An ACL with a digest
+    entry requires the admin permission. An export of / omits /zookeeper, including the quotas, and
+    ClickHouse Keeper's /keeper.
 
-    An ACL with a digest entry requires the admin permission, because the server masks the hash
-    without it. The export then fails. A quota is exported without its usage, zookeeper_stats.
+    If SERVER is a snapshot or a data directory, the export preserves containers and TTLs, and
+    ignores read permissions. It has every acknowledged write; if a member is stopped or behind, a
+    warning names the last zxid.
 
-    If SERVER is a snapshot in any installed format, or the data directory of a running or stopped
-    server, the command reads the files. Such an export preserves containers and TTLs, and ignores
-    read permissions. It has every acknowledged write; if a member is stopped or behind, a warning
-    names the last zxid.
+    Exit status: 1 if ACLs hide some znodes, which are omitted; 2 if PATH does not exist.
 
-    Exit status: 1 if ACLs hide some znodes from this session. They are reported and omitted.
+    \b
+    zkd subtree export /app --output app.jsonl
     """
     refused: list[str] = []
     opened = click.open_file("-", "wb") if output is None else exporting.new_file(output)
@@ -104,7 +107,11 @@ def export_(path: str, target: Target, output: Path | None) -> None:
     "--input-format", "form", default="zkd", show_default=True,
     type=click.Choice(["zkd", "etcd", "consul"], case_sensitive=False),
     help="etcd reads the output of `etcdctl get --prefix -w json`; consul reads the output of "
-    "`consul kv export`.",
+    "`consul kv export`. The whole file is held in memory. Each key becomes a znode under --into "
+    "(default /), without leading and trailing slashes, and missing parents are created empty. If "
+    "a key is an invalid path, or if two keys map to one znode, nothing is written. An etcd key "
+    "with a lease counts as ephemeral, unless it is the parent of other keys. Revisions and "
+    "Consul flags are lost.",
 )  # fmt: skip
 @click.option(
     "--acl", metavar="ACL",
@@ -114,12 +121,13 @@ def export_(path: str, target: Target, output: Path | None) -> None:
 @options.plan()
 @click.option(
     "--overwrite", is_flag=True,
-    help="Overwrite the data and ACL of existing znodes that differ.",
+    help="Overwrite the data and ACL of existing znodes that differ; with etcd or consul, only "
+    "the data. Without this option, the command names those znodes.",
 )  # fmt: skip
 @click.option(
     "--delete-others", "deletes", is_flag=True,
     help="Delete znodes that are not in FILE, except ephemeral znodes and their ancestors. "
-    "Requires --plan or --yes.",
+    "Requires --plan or --yes. An export with left_out is refused.",
 )  # fmt: skip
 @options.yes("Confirm --delete-others.")
 @_EPHEMERALS
@@ -150,29 +158,22 @@ def import_(
 ) -> None:
     """Import a subtree from FILE, which is the output of `zkd subtree export`.
 
-    Use - for standard input. The whole file is validated before anything is written. Its paths are
-    held in memory, about 150 MB per million znodes.
+    Use - for standard input. The whole file is validated first, which takes about 150 MB of memory
+    per million znodes. The parent of the subtree's root must exist.
 
-    The parent of the subtree's root must exist. Existing znodes are not changed without
-    --overwrite, and the command names those that differ from FILE. Znodes are created in
-    transactions of up to 500, which clients see one by one. TTLs start again. After an
-    interruption, run the same command again.
+    Znodes are created in transactions of up to 500, so start the application only after the import.
+    TTLs start again. After an interruption, run the same command again.
 
-    Sequence counters are advanced last, also on existing znodes, so that no sequential name is used
-    twice. Start the application only after the import. Each step creates and deletes a child, which
-    requires both permissions.
-
-    Counters in the subtree are also raised above the names that end in a ten-digit number with a
-    leading 0. If that exceeds the limit of --counters auto, or if the server refuses it, the parent
-    gets only the counter in FILE, and a warning names the parent. The limit for names also applies
-    to --counters keep, unless FILE is an export without counters.
-
-    The ACL of a new znode applies immediately, including to the creation of its children.
-    Authenticate as users with the necessary permissions, or as the superuser. A file with a masked
-    hash, such as digest:app:x, is refused. The server counts the usage of an imported quota, and an
-    existing zookeeper_stats or /zookeeper/config is never changed.
+    The ACL of a new znode applies to the creation of its children, so log in with those permissions,
+    or as the superuser. A masked hash, such as digest:app:x, is refused. An existing
+    zookeeper_stats or /zookeeper/config is never changed.
 
     Exit status: 1 if a sequence counter could not be advanced.
+
+    \b
+    zkd subtree import app.jsonl --into /copy --plan
+    zkd subtree import app.jsonl --into /copy
+    zkd subtree import app.jsonl --into /copy --overwrite --delete-others --yes
     """
     if deletes and not (plan or yes):
         raise click.UsageError("--delete-others requires --yes, or --plan to preview the changes")
@@ -246,6 +247,9 @@ def cp(
     with the admin permission.
 
     Exit status: 1 if ACLs hide some znodes, or if a sequence counter could not be advanced.
+
+    \b
+    zkd cp -R /app /app-before
     """
     with connected(target) as client, bar(as_json) as progress:
         writer, refused = importing.copy(
@@ -280,7 +284,8 @@ def du(path: str, target: Target, depth: int, as_json: bool) -> None:
     """Show the znode count and data size of PATH and of each subtree under it, largest first.
 
     Listing is the largest getChildren response in the subtree, as a percentage of jute.maxbuffer. A
-    client cannot read a response that exceeds its own jute.maxbuffer.
+    client cannot read a response that exceeds its own jute.maxbuffer. The totals of / omit
+    /zookeeper.
 
     On a zkd server's host, as root or as the server's user, the command scans the server's files,
     and ACLs still apply. Elsewhere it requests all data in the subtree, which takes much longer.
@@ -288,7 +293,10 @@ def du(path: str, target: Target, depth: int, as_json: bool) -> None:
     If SERVER is a snapshot or a data directory, no running server is needed, and Listing refers to
     the default jute.maxbuffer.
 
-    The totals of / omit /zookeeper. The exit status is 1 if an ACL hides a part of the subtree.
+    Exit status: 1 if an ACL hides some znodes, 2 if PATH does not exist.
+
+    \b
+    zkd du /app
     """
     usages = Usages(path, depth)
     if not names_files(target):

@@ -52,6 +52,9 @@ def timeline(
     A running member adds the events of the other members. For stopped members, specify the dataDir
     or support bundle of each. Events are listed oldest first, by each member's own clock. Times are
     in UTC.
+
+    \b
+    zkd timeline --since 2h
     """
     if markdown and as_json:
         raise click.UsageError("specify either --markdown or --json, not both")

@@ -40,7 +40,13 @@ _TYPED_MOMENT: Final = options.MomentType(zoned=True, with_text=True)
 )  # fmt: skip
 @options.since("With --by: undo from this point in time on.", type=_TYPED_MOMENT)
 @options.until("With --by: undo up to this point in time.", type=_TYPED_MOMENT)
-@click.option("--action", type=options.ACTION, help="Undo this action, as the list names it.")
+@click.option(
+    "--action", type=options.ACTION,
+    help="Undo this action, as the list names it. A name has ranges of zxids, separated by "
+    "commas. FIRST..LAST stands for the writes of the session that wrote FIRST. Without LAST, the "
+    "range has all later writes of that session. FIRST..LAST+ adds the later connections of the "
+    "same author, and AUTHOR@FIRST..LAST has all writes of AUTHOR.",
+)  # fmt: skip
 @click.option(
     "--conflicts", type=click.Choice([KEEP_NEWER, TAKE_OLDER], case_sensitive=False),
     help="The state for a znode that another client has written since. [default: ask on a "
@@ -51,13 +57,24 @@ _TYPED_MOMENT: Final = options.MomentType(zoned=True, with_text=True)
     help="Take the older state in the conflict at this znode, or in the conflicts with this "
     "author; may be repeated.",
 )  # fmt: skip
-@options.at("Undo all changes of the subtree after this point in time.")
+@options.at(
+    "Undo all changes of the subtree after this point in time. That undoes the writes of all "
+    "clients, and deletes newer znodes."
+)
 @options.before("Undo all changes of the subtree from this transaction on.")
 @options.timeline()
 @options.only_missing("With --at or --before: do not change or delete existing znodes.")
 @options.plan()
 @options.yes()
-@options.as_json()
+@options.as_json(
+    "Print a JSON object with the fields of `zkd restore --path`. In addition, authors lists the "
+    "ten sessions with the most changes, and other_changes counts the rest. If you must choose an "
+    "action, actions has the list. For an action, action has its name, and conflicts has the "
+    "author and the chosen state of each conflict. The first 100 conflicts also have their newer "
+    "and older states. overwritten lists the znodes in which a client's write was lost while the "
+    "command ran. left_out lists the larger actions of which this is a part. If nothing was left "
+    "to do, already_undone says who has undone the action, and when."
+)
 @rights.private()
 @unwound_on_sigterm()
 def undo(
@@ -79,34 +96,20 @@ def undo(
 ) -> None:
     """Undo what one author did at and below PATH, and keep what others have done since.
 
-    The command shows its plan, and asks for confirmation. Without a terminal, add --yes. Run it on
-    the host of a running server, as root or as the server's user. SERVER may be a client's connect
-    string, and PATH is then relative to its chroot. The same command again finishes an interrupted
-    undo, or says "already undone" and writes nothing.
+    Run it on the host of a running server, as root or as the server's user. SERVER may be a connect
+    string, and PATH is then relative to its chroot.
 
-    If you know who and roughly when, say so: `--by digest:deploy --since 10m` selects all writes of
-    that login in the last ten minutes, in any number of sessions.
+    Name the author with --by and --since. Otherwise the command lists the recent actions, and
+    proposes the last change or the deletion of PATH. It shows its plan, and asks for confirmation.
+    Without a terminal, add --yes. The same command again finishes an interrupted undo, or says
+    "already undone".
 
-    Otherwise the command lists the recent actions by author, such as a recursive delete, an import
-    or a script's loop. It proposes the last change or the deletion of PATH itself. If another
-    action can be meant, a terminal asks for it. A script then gets the list (`actions` in JSON) and
-    the exit status 2.
+    The writes and the exit status are as for `zkd restore --path`. If a script must choose an
+    action, the status is 2.
 
-    An action's name has ranges of zxids, separated by commas. FIRST..LAST stands for the writes of
-    the session that wrote FIRST. Without LAST, the range has all later writes of that session.
-    FIRST..LAST+ adds the later connections of the same author, and AUTHOR@FIRST..LAST has all
-    writes of AUTHOR.
-
-    With --at or --before, the whole subtree returns to that point in time instead. That undoes the
-    writes of all clients, and deletes newer znodes.
-
-    The writes, the exit status and the JSON fields are as for `zkd restore --path`. In addition,
-    `authors` lists the ten sessions with the most changes, and `other_changes` counts the rest. For
-    an action, `action` has its name, and `conflicts` has the `author` and the `chosen` state of
-    each conflict. The first 100 conflicts also have their `newer` and `older` states. `overwritten`
-    lists the znodes in which a client's write was lost while the command ran. `left_out` lists the
-    larger actions of which this is a part. If nothing was left to do, `already_undone` says who has
-    undone the action, and when.
+    \b
+    zkd undo /app --plan
+    zkd undo /app --by digest:deploy --since 10m --yes
     """
     moment = at or before
     if at and before:

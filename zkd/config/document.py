@@ -27,15 +27,27 @@ _SAMPLE_SET = {
 def markdown() -> str:
     """All keys, a table for each section; then those without effect, by reason."""
     parts: list[str] = []
+    header = "| Key | Type | Default | Reload | Shared | Description |\n" + "|---" * 6 + "|"
+    client_tls = {_markdown_row(key) for key in keys.TABLE if key.name.startswith("ssl.")}
     for section, rows in _sections():
         parts.append(f"### {section}\n")
-        parts.append(
-            "| Key | Type | Default | Reload | Shared | Description |\n" + "|---" * 6 + "|"
-        )
-        parts += [_markdown_row(key) for key in rows]
-        parts.append("")
+        same = [key for key in rows if _as_of_client_port(key) in client_tls]
+        if same:
+            names = ", ".join(f"`{key.name}`" for key in same)
+            link = "[the client port](#tls-of-the-client-port)"
+            parts.append(f"These keys work like the `ssl.*` keys of {link}: {names}.\n")
+        if own := [_markdown_row(key) for key in rows if key not in same]:
+            parts += [header, *own, ""]
     parts += ["### Keys without effect\n", "| Reason | Keys |\n|---|---|", *_without_effect(), ""]
     return "\n".join(parts)
+
+
+def _as_of_client_port(key: Key) -> str | None:
+    """The row of another port's TLS key, under the name that it has for the client port."""
+    for prefix in ("ssl.quorum.", "metricsProvider.ssl."):
+        if key.name.startswith(prefix):
+            return _markdown_row(key).replace(prefix, "ssl.", 1)
+    return None
 
 
 def _is_ignored(key: Key) -> bool:

@@ -7,6 +7,9 @@ have been edited. A server therefore states its settings in its private runtime 
 The statement has no secret. Root reads what the server's user has written, so the statement also
 chooses no command to run and no file to open, apart from the server's log. Without a readable
 statement, the file alone counts.
+
+The file also counts alone if the server does not use its `dataDir`, or if the stated settings are
+invalid together with the rest of the file. The command's own `--set` takes precedence over both.
 """
 
 from __future__ import annotations

@@ -49,17 +49,24 @@ zkd status --wait 20
 set +e
 """
 
+BEFORE_EXAMPLES = {
+    "zkd log dump": "zkd shell delete /app/b",
+    "zkd undo": "zkd shell -a digest:deploy:secret set /app mistake",
+    "zkd restore": "kill %%; wait",
+}
+"""What the examples in the helps of these commands assume."""
+
 
 @pytest.mark.suite("operation")
 def test_commands_for_one_server(tmp_path: Path) -> None:
     every = steps(ROOT / "docs" / "commands.md")
     chosen = [step for step in every if not step.section.startswith("zkd ensemble")]
-    follow_here("commands.md", tmp_path, chosen=chosen)
+    follow_here("commands.md", tmp_path, states=BEFORE_EXAMPLES, chosen=chosen)
 
 
 @pytest.mark.suite("operation")
 def test_commands(tmp_path: Path) -> None:
-    states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER}
+    states = {"zkd ensemble restart": ENSEMBLE, "zkd shed": ONE_SERVER} | BEFORE_EXAMPLES
     follow_here("commands.md", tmp_path, states=states)
 
 

@@ -21,6 +21,7 @@ from tests.harness.errors import assert_error
 from zkd import cli
 from zkd.cli import interruption, options
 from zkd.cli.commands import GROUPS, HINTS, PLUMBING, TABLE, zkd
+from zkd.cli.serve import USAGE as SERVE_USAGE
 from zkd.cli.shell_commands import COMMANDS as SHELL_COMMANDS
 from zkd.ops.client.profile import read_profile
 from zkd.ops.client.target import Target
@@ -326,6 +327,19 @@ def test_help_fits_80_columns(capsys, monkeypatch) -> None:
         assert cli.main([*name.split(), "-h"]) == 0, name
         long += [(name, line) for line in capsys.readouterr().out.splitlines() if len(line) > 80]
     assert long == []
+
+
+DESCRIPTION_WORDS_MAX = 120
+"""Longer descriptions push the options off the screen. The rest belongs in an option's help or in
+docs/commands.md."""
+
+
+def test_a_description_is_short() -> None:
+    """The examples, which follow click's mark for text that is not wrapped, do not count."""
+    texts = {name: one.help.partition("\b")[0] for name, one in EVERYTHING.items()}
+    texts["serve"] = SERVE_USAGE.partition("\n\n")[2].partition("\nOptions:")[0]
+    counts = {name: len(text.split()) for name, text in texts.items()}
+    assert {name: count for name, count in counts.items() if count > DESCRIPTION_WORDS_MAX} == {}
 
 
 def test_every_command_is_in_one_section_of_the_help(capsys) -> None:

@@ -67,6 +67,9 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
     Membership changes require reconfigEnabled=true on all servers, and either WRITE permission on
     /zookeeper/config or a superuser. It is normal for a quorum port to be reported as closed: only
     voters and members of a region listen on it.
+
+    \b
+    zkd ensemble add 4=zk4:2888:3888 -s zk1 --plan
     """
     place = Grouping(given.pop("group"), given.pop("weight"))
 

@@ -71,6 +71,9 @@ def restart(**given: Any) -> None:
 
     Exit status: 0 if all members were restarted, 1 if the run stopped at a member. The command then
     prints how to resume.
+
+    \b
+    zkd ensemble restart -s zk1
     """
     raise SystemExit(_roll("restart", **given))
 
@@ -87,6 +90,10 @@ def upgrade(**given: Any) -> None:
 
     The order, the checks and the exit status are the same as for `zkd ensemble restart`. The
     command prints each server's version before and after.
+
+    \b
+    zkd ensemble upgrade -s zk1 --canary \\
+      --install 'ssh {host} pip install /srv/zkd'
     """
     raise SystemExit(_roll("upgrade", **given))
 

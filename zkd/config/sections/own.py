@@ -32,7 +32,8 @@ class OwnSettings:
         "frontends",
         kinds.INT,
         1,
-        "Number of front-end processes.",
+        "Number of front-end processes. Limits such as maxClientCnxns, globalOutstandingLimit and "
+        "cache.bytes apply to the whole server, not to each process.",
         default_text="half the cores that affinity and cgroup allow; 1 to 8, and at most one per "
         "128MB of `memory.budget`",
         minimum=1,
@@ -253,7 +254,10 @@ class OwnSettings:
         "runtime.dir",
         kinds.PATH,
         Path(),
-        "Private directory for the sockets between the server's processes.",
+        "Private directory for the sockets between the server's processes. Without systemd, it is "
+        "created in the first usable one of /dev/shm, TMPDIR, /tmp, /var/tmp and dataDir/run. "
+        "Commands find it through the file dataDir/runtime.dir. To run them in a container that "
+        "shares only the data volume, put this directory on that volume.",
         default_text="under RUNTIME_DIRECTORY for a systemd service, otherwise in /dev/shm",
     )
     session_key: Path = own(

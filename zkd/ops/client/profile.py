@@ -1,6 +1,9 @@
 """Profiles: files that hold the servers, TLS files and credentials for commands.
 
 A profile has the syntax of zoo.cfg. Relative paths are resolved against its directory.
+
+`--profile ""` disables ZKD_PROFILE. With `cert` and without `ca`, the system's CAs are trusted.
+`password.file` is ignored with --auth. A world-readable profile or password file causes a warning.
 """
 
 from __future__ import annotations

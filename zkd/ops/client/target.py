@@ -5,6 +5,13 @@ this host, each of these leads to the others.
 
 The default server is the first of: the server in the profile, the server with data in ./zkd-data,
 the installed service, and the defaults of `zkd serve`.
+
+These exceptions keep a command from acting on the wrong server. A command that uses the client port
+skips the service if it cannot read its file, or if another server has taken its port. A command
+that uses files refuses the service if the profile lists only other servers. `zkd import` and `zkd
+restore SOURCE` need the service's CONFIG on the command line; `zkd purge` and `zkd restore --undo`
+also accept it from the profile. Commands that create, replace or remove files, `zkd backup` and
+`zkd snapshot --scheduled` accept no address, because the CONFIG determines which files they keep.
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@
 in the table's order, numbers as Java writes them. `monitor`: the AdminServer's command. `families`:
 for exporters. (`MonitorCommand.java`, `DefaultMetricsProvider.java`,
 `AvgMinMaxPercentileCounter.java`)
+
+Backslashes and unprintable characters in labels are escaped as in the audit log. If a namespace is
+withheld from a caller, `zkd_quota_used_percent` has only its highest value: without a label for
+exporters, and as `_other` in `mntr` and `monitor`.
 """
 
 from __future__ import annotations
