@@ -49,7 +49,7 @@ def test_every_command_has_a_heading() -> None:
 
 
 def test_the_shells_commands_are_listed_with_their_options() -> None:
-    section = PAGE.partition("\n## Shell commands\n")[2].partition("\n### ")[0]
+    section = PAGE.partition("\n## Shell commands\n")[2].partition("\n#")[0]
     rows = re.findall(r"^\| `(.+) \|$", section.replace("\\|", "/"), re.MULTILINE)
     usages = {re.split("[ `]", row)[0]: row for row in rows}
     assert set(usages) == set(shell_names())

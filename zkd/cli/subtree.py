@@ -164,8 +164,8 @@ def import_(
     Znodes are created in transactions of up to 500, so start the application only after the import.
     TTLs start again. After an interruption, run the same command again.
 
-    The ACL of a new znode applies to the creation of its children, so log in with those permissions,
-    or as the superuser. A masked hash, such as digest:app:x, is refused. An existing
+    The ACL of a new znode applies to the creation of its children, so log in with those
+    permissions, or as the superuser. A masked hash, such as digest:app:x, is refused. An existing
     zookeeper_stats or /zookeeper/config is never changed.
 
     Exit status: 1 if a sequence counter could not be advanced.
