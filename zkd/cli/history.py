@@ -83,6 +83,8 @@ def history(
     02:00 (the most recent), yesterday (the start of the day) or 'yesterday 14:30'. A time without a
     zone is in UTC.
 
+    Exit status: 0 even if the znode does not exist.
+
     \b
     zkd history /app -R --since 1h --with-data
     """

@@ -396,6 +396,10 @@ ANSWER_S: Final = 5.0
 """The default of --timeout for commands that ask by four-letter commands."""
 SESSION_S: Final = 30.0
 """The default of --timeout for commands that work on znodes. It is their session timeout, too."""
+_SESSION_TIMEOUT: Final = (
+    "How long to wait for a connection or a response, and to retry a refused connection. This is "
+    "also the session timeout."
+)
 
 
 def server(
@@ -407,6 +411,7 @@ def server(
     options for TLS and logins. `argument`: False if the command's own arguments leave no place for
     SERVER. `new_data`: --data is the directory of a new server, and --server names other servers.
     """
+    text = _SESSION_TIMEOUT if connects == SESSION_S else None
 
     def decorate(command: Command) -> Command:
         @wraps(command)
@@ -419,7 +424,7 @@ def server(
             *declared,
             _server(),
             _files_and_profile,
-            *([timeout(default=f"{connects:g}s"), _tls_and_login] if connects else []),
+            *([timeout(text, default=f"{connects:g}s"), _tls_and_login] if connects else []),
         )(with_target)
 
     return decorate

@@ -109,6 +109,8 @@ def show(
     """Print the type, Stat, ACL and data of the znode PATH at a point in time.
 
     SERVER and points in time are specified as for `zkd history`.
+
+    Exit status: 2 if the znode does not exist at that time.
     """
     if at and before:
         raise click.UsageError("specify either --at or --before, not both")
