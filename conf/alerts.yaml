@@ -361,7 +361,7 @@ groups:
         annotations:
           summary: "the history on {{ $labels.instance }} covers less time than history.retain specifies"
           action: "raise the size in history.retain, lower its duration, or free disk space"
-          runbook: docs/history.md#retention
+          runbook: docs/undo.md#retention
 
       # --- logins, certificates and files ---
       - alert: ZkdLoginTrouble

@@ -1,4 +1,4 @@
-"""The steps of docs/history.md, "Remove deleted data", leave them in no file of a server."""
+"""The steps of docs/undo.md, "Remove deleted data", leave them in no file of a server."""
 
 from __future__ import annotations
 

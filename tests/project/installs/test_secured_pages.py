@@ -168,9 +168,10 @@ def test_backup_and_restore(hosts: Hosts) -> None:
 
     shell(zk1, "zkd shell set /app/config workers=4; zkd backup /etc/zkd/zoo.cfg")
     shell(zk1, "zkd shell -y deleteall /app")
-    typed = page("restore.md", "Undo a mistake", "Restore a running ensemble")
+    typed = page("undo.md", "Undo a mistake")
     typed[0].printed = ["undoing the deletion of /app ... by ...sasl:operator...undid action ..."]
-    on_zk1(hosts, "restore.md", typed)
+    on_zk1(hosts, "undo.md", typed)
+    on_zk1(hosts, "restore.md", page("restore.md", "Restore a running ensemble"))
 
     # Disaster recovery: all members have lost their data.
     shell(

@@ -139,7 +139,10 @@ RESTORE_STEPS = list(steps(ROOT / "docs" / "restore.md"))
 
 @pytest.mark.suite("operation")
 def test_restore(tmp_path: Path) -> None:
-    chosen = [step for step in RESTORE_STEPS if step.section != DISASTER]
+    """The first section of undo.md comes first, because it begins with the same mistake."""
+    chosen = [one for one in steps(ROOT / "docs" / "undo.md") if one.section == "Undo a mistake"]
+    assert chosen
+    chosen += [step for step in RESTORE_STEPS if step.section != DISASTER]
     follow_here("restore.md", tmp_path, before=BACKED_UP, chosen=chosen)
 
 

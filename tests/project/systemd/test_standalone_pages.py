@@ -24,7 +24,6 @@ BEFORE = {
     "performance": SERVER,
     "tenants": SERVER,
     "limits": f"{SERVER}zkd shell create /app x\n",
-    "history": f"{WITH_DATA}zkd shell --auth digest:ops:secret set /app/config workers=8\n",
     "backup": f"""
 mkdir -p /srv/backup
 id zkd || echo zkd:x:64181:64181::/var/lib/zkd:/bin/false >> /etc/passwd{WITH_DATA}""",
@@ -36,6 +35,14 @@ id zkd || echo zkd:x:64181:64181::/var/lib/zkd:/bin/false >> /etc/passwd{WITH_DA
 @pytest.mark.parametrize("name", BEFORE)
 def test_page(name: str, tmp_path: Path) -> None:
     follow_here(f"{name}.md", tmp_path, BEFORE[name])
+
+
+@pytest.mark.suite("operation")
+def test_history(tmp_path: Path) -> None:
+    """The page's first section is typed before restore.md, in test_ensemble_pages.py."""
+    before = f"{WITH_DATA}zkd shell --auth digest:ops:secret set /app/config workers=8\n"
+    chosen = [one for one in steps(ROOT / "docs" / "undo.md") if one.section != "Undo a mistake"]
+    follow_here("undo.md", tmp_path, before, chosen=chosen)
 
 
 def test_the_readme(tmp_path: Path) -> None:

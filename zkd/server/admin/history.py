@@ -1,4 +1,4 @@
-"""The thread that records the server's history from its log: docs/history.md.
+"""The thread that records the server's history from its log: docs/undo.md.
 
 Clients never wait for it. Storage purges no row that is not recorded, up to a limit, so the thread
 may be seconds behind. It opens the files for each piece of work, because restores replace them.
