@@ -9,6 +9,9 @@ as the server's progress shows it:
 
 An age is therefore never greater than by the clock. Times are compared in their sorted order, so
 all files of one wrong clock make one gap, and those in the future make none.
+
+The watching process is the server for the history, and `zkd backup --follow` for a backup. A step
+is a jump of an hour or more. Manual snapshots age only by the second rule.
 """
 
 from __future__ import annotations

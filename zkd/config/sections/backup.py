@@ -27,7 +27,8 @@ class BackupSettings:
         TEXT,
         "",
         "Shell command that stores its standard input as the file {name}, replacing any existing "
-        "file.",
+        "file. A file waits in dataDir/backup until the command exits with status 0. Two such "
+        "commands can run at once.",
     )
     backup_get: str = own(
         "backup.get",
@@ -39,14 +40,17 @@ class BackupSettings:
         "backup.list",
         TEXT,
         "",
-        "Shell command that prints the names of all files. Other words in its output are ignored.",
+        "Shell command that prints the names of all files. Other words in its output are ignored. "
+        "The command must succeed if there are no files. It is required to restore on another "
+        "host.",
         default_text="none: the server's record of the files it has sent is used",
     )
     backup_delete: str = own(
         "backup.delete",
         TEXT,
         "",
-        "Shell command that removes the file {name}.",
+        "Shell command that removes the file {name}. Transactions wait while it runs. Leave it "
+        "unset for a store that never permits removals.",
         default_text="none: no file is ever removed",
     )
     backup_name: str = own(
@@ -54,15 +58,18 @@ class BackupSettings:
         TEXT,
         "",
         "Name under which the server records what it has sent with backup.put. Set it so that you "
-        "can edit the command without starting a new backup.",
+        "can edit the command without starting a new backup. For an existing backup, set it and "
+        "run a backup before you edit the command.",
         default_text="none: an edited backup.put is treated as a new destination",
     )
     backup_timeout: int = own(
         "backup.timeout",
         duration("s"),
         5 * MINUTE,
-        "Time after which backup.put, backup.get, backup.list or backup.delete is terminated if it "
-        "neither reads input nor prints output.",
+        "Time after which backup.put, backup.get, backup.list or backup.delete is terminated if "
+        "it neither reads input nor prints output. The command gets SIGTERM (restic: SIGINT), and "
+        "SIGKILL 2 s later. When you stop `zkd backup`, a running command first gets 5 s to "
+        "finish.",
         minimum=100,
     )
     backup_follow_interval: int = own(
@@ -93,7 +100,9 @@ class BackupSettings:
         "backup.keep.transactions",
         duration("h"),
         7 * DAY,
-        "How far back point-in-time restore is possible. Beyond that, only snapshots are kept.",
+        "How far back point-in-time restore is possible. Beyond that, only snapshots are kept. A "
+        "member removes another member's files only after that member has sent nothing for this "
+        "time, and for at least two days.",
         minimum=0,
     )
     backup_keep_hourly: int = own(

@@ -188,7 +188,10 @@ class OwnSettings:
         kinds.retention(HISTORY),
         HISTORY,
         "Retention time and maximum size of the history in dataDir/history; off disables the "
-        "history.",
+        "history. Earlier states are rebuilt from a compressed copy of the tree, which is added "
+        "about daily and after a million transactions. A copy may use a quarter of the size, by "
+        "default enough for about five million small znodes. With a larger tree, the server logs "
+        "history.no_tree and commands start from dataDir/snapshots.",
         reloadable=True,
         note="The history never uses more than a tenth of the disk space that the tree leaves.",
     )
@@ -410,7 +413,9 @@ class OwnSettings:
         "snapshot.interval",
         kinds.duration("s"),
         0,
-        "Time between automatic snapshots in dataDir/snapshots; 0 disables them.",
+        "Time between automatic snapshots in dataDir/snapshots; 0 disables them. It counts from "
+        "the latest snapshot, so combining it with the service's timer does not double the "
+        "snapshots.",
         minimum=0,
         reloadable=True,
     )
@@ -419,7 +424,8 @@ class OwnSettings:
         kinds.duration("s"),
         30_000,
         "Offset between the scheduled snapshots of the members of an ensemble; with 0, all start "
-        "at once.",
+        "at once. If a snapshot takes more than half of this time, set twice its duration on all "
+        "members. The interval should be at least this time multiplied by the number of members.",
         minimum=0,
         reloadable=True,
     )
@@ -461,7 +467,8 @@ class OwnSettings:
         "snapshot.keep.manual",
         kinds.duration("h"),
         7 * kinds.DAY,
-        "How long purging keeps a snapshot that was taken manually.",
+        "How long purging keeps a snapshot that was taken manually. That includes snapshots saved "
+        "over HTTP or before a live restore. `zkd purge --remove NAME` removes one earlier.",
         minimum=0,
         reloadable=True,
     )

@@ -1,4 +1,8 @@
-"""A timeline's manifest: the server it belongs to, and how far it is complete."""
+"""A timeline's manifest: the server it belongs to, and how far it is complete.
+
+Each round of a backup updates it after it has sent its files, so it shows which files are missing.
+It cannot show a loss if it was rolled back together with them.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 An action is a run (runs.py), or several runs that belong together: the commands of a loop, the
 batches of an import, the attempts of a recursive delete, or all writes of an undo.
+
+A loop has the commands of one login, or of one host without a login, at most 10 s apart. An action
+does not include the writes that made the state which it destroyed. Except in an import, creations
+and changes of ACLs are actions of their own.
 """
 
 from __future__ import annotations

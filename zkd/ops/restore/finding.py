@@ -57,7 +57,18 @@ class Proposal:
 
 def propose(history: HistoryReader, path: str) -> Proposal:
     """Propose what the same command has meant before, or else to undo the last change of the znode
-    itself, if nothing else that happened there lately can be meant."""
+    itself, if nothing else that happened there lately can be meant.
+
+    The user must choose in these cases:
+
+    - The znode itself has not changed since its creation, or its last change made no difference.
+    - The deletion continues an earlier attempt, or the change is part of a larger `setAcl -R` or
+      import.
+    - A client has lately deleted znodes there that are still missing, or the znode itself was
+      deleted and created again empty.
+    - An application has been writing the znode for long, or another client has written it since it
+      was last undone.
+    """
     if not (spans := history.timeline.spans()):
         where = history.timeline.store.where
         raise OperatorError("the history is empty", where, "restore from a backup")

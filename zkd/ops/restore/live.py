@@ -5,6 +5,11 @@ is written if a part cannot be, and the server's tree is read for a short time o
 gives their data to the znodes that clients have created in the meantime, and to those that a new
 child has saved from replacement. What else clients write during the restore stays.
 Only `put_back` repeats the passes until nothing differs.
+
+A rewritten znode gets its next version, so a conditional write with an older version fails. To
+advance a sequence counter, one transaction creates and deletes a child named `zkd-restore`. A znode
+of another type is deleted and created again, and its versions are raised in a later step. If it is
+an empty container, its sequence numbers start again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The source of `zkd restore`: a tree from a history, a backup or a snapshot."""
+"""The source of `zkd restore`: a tree from a history, a backup or a snapshot.
+
+Snapshots in Apache ZooKeeper's format have no ensemble ID, and members of a mixed ensemble may have
+none. The source and the server's tree must then have a znode in common, unless a snapshot is
+restored with `--replace`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 The old files are moved into a directory `replaced-...`, never removed
 (zkd/storage/snapshots/restore.py). `accept_log_end` lets a server start whose log has lost its end.
+
+Snapshots that are newer than the restored state, or belong to another ensemble, move to a directory
+of the same name in `snapshots`. If a member was killed, an undo does not close the sessions of its
+last 2 s, which time out as usual.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@ Old snapshots in dataDir/snapshots are removed by `purge`, which the server call
 autopurge.purgeInterval and after each snapshot of a schedule. A snapshot that was taken by hand
 has a file `.NAME.by-hand` beside it: it is removed only by its name or its age
 (zkd/storage/snapshots/retention.py).
+
+If the tree has not changed, the previous snapshot is verified and gets a new timestamp instead. A
+member that is not serving gives its whole log, whose last writes may be uncommitted; a scheduled
+snapshot then ends at the last commit that the member has recorded.
 """
 
 from __future__ import annotations

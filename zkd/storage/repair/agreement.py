@@ -6,6 +6,11 @@
 
 While the server runs, the caller must read the mark file, the log's `meta`, the tree file's zxid
 and the log's end in this order, so that concurrent writes cannot make them look inconsistent.
+
+A standalone server checks the whole tree of a copy that was made while its server ran. It replays
+the log on an older tree. If the tree is newer than the log and the mark file, all in one directory,
+it starts as after a restore, except with forceSync=no. It refuses a log that is otherwise too
+short, a tree from before the log's start, and a tree that does not match its -wal file.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ which reads through the open connection and so has every commit. Closing the old
 safe: SQLite neither removes nor checkpoints anything for a file that has lost its name. `rescue`
 copies a member's tree before a leader's snapshot replaces committed data. That copy stays in
 `dataDir/rescued-DATE-TIME` until an operator removes it.
+
+If the files were moved, their new directory is only a stale copy. Other files that were put in
+their place are moved to `found-DATE-TIME`.
 """
 
 from __future__ import annotations

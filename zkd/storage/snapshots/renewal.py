@@ -4,6 +4,10 @@ The data gets a new ensemble ID, and a minimum epoch above that of every known z
 are only marked as ended, which changes neither znodes nor the digest, so members restored from one
 source have equal trees. The first leader or standalone server then closes the sessions. For
 sessions that are created in the log, the file END_SESSIONS_NAME requests the marking after replay.
+
+The new epoch is more than 1,024 above the highest in the replaced files, snapshots, history and
+backup. `zkd check --accept-log-end` renews the data if a standalone server loses transactions. `zkd
+import` keeps the sessions, but a standalone server that was ahead gets new zxids and a new ID.
 """
 
 from __future__ import annotations
