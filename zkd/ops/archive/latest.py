@@ -3,6 +3,8 @@
 A transaction shows its changes by itself, with one exception: the end of a session need not list
 the ephemeral znodes that it deletes. Such an *unlisted end* matters only if the session has created
 a wanted znode. The history is then read forward from that creation.
+A file's filter does not show such an end. So the search reads either the files that it has skipped
+or the earlier files that name the path, whichever have fewer transactions.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Sends a snapshot in a child process, while a continuous backup keeps sending transactions.
 
 Unlike a thread, a process can be ended at any point, and does not compete for the interpreter.
+
+Nothing is purged meanwhile, so the next snapshot waits for the purge to catch up, for at most twice
+as many rounds. A refused snapshot stays in the outbox, and is retried. A round waits only for a
+snapshot that begins a span, because later transactions cannot be restored without it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Asks the other members for the authors of changes, and says why an author is unknown.
 
 The admin process collects their callers about every second (zkd/server/admin/author_collector.py).
-Commands, backups and the console ask for the callers that it has not stored.
+Commands, backups and the console ask for the callers that it has not stored: the last second's,
+or all with `history.retain=off`. A command does not ask a local process again after a timeout.
 docs/development/storage-formats.md, "Callers of other members", has the rules.
 """
 

@@ -1,7 +1,20 @@
 """The thread that copies the other members' callers into this member's history.
 
 It asks about once a second, and only while this member has transactions whose callers may be
-missing. docs/development/storage-formats.md, "Callers of other members", has the rules.
+missing. docs/development/storage-formats.md, "Callers of other members", has the formats.
+
+- It also asks before each segment, so that a segment is normally written once, and after a question
+  about `authors`. Late callers make the member write their segment again under the same name, so
+  readers, retention and backups need no second kind of file.
+- A page has at most 16 segments and 5000 callers, because the first rounds after an upgrade copy
+  the whole history. Until they end, new callers are copied later than usual.
+- `reached` passes a range that no page covers only if no silent member can have it, so a short
+  history hides no older callers. Later pages are copied meanwhile, and are asked for again when
+  that member answers.
+- A member skips the zxids that it has no transactions for, because it may have joined with a
+  snapshot. At a start it lowers `reached` to its last commit, because its log may be an old copy.
+- A caller goes only into a segment in which its session has written, because timelines of copies
+  can use a zxid twice.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ that is mostly free is therefore overwritten with a compact copy of itself, if t
 
 The file is cut at the next complete checkpoint. A file of release 1.1.0 or earlier lacks the
 pointer map that the steps take, and gets it by being rewritten.
+Such a tree is converted at the start if its copy fits, and otherwise by `VACUUM` once it is small.
+A log is converted only in the second way, and is purged for that if it exceeds its share.
 """
 
 from __future__ import annotations

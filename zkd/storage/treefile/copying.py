@@ -3,6 +3,14 @@
 Pages also carry damage and deleted data, so a copy may be used only after `finish_copy`. Whenever
 pages do not serve, the caller copies rows, which names a damaged znode and leaves other damage
 behind.
+
+Rows are also copied in these cases:
+
+- The history has omitted values, a plugin writes the snapshot, or the tree is still fuzzy.
+- The file has an earlier format, no pointer map, or pages other than 4 KB, as a snapshot that was
+  written by rows does.
+- Its free pages exceed a sixteenth of the used ones, or it is about three times as large as its
+  znodes.
 """
 
 from __future__ import annotations

@@ -8,6 +8,12 @@ transaction's CRC as usual. These rules keep rows and files consistent:
 - Bytes that a row may refer to never change. A process appends only to files that it has created,
   and their numbers are random, so no name is used twice.
 - The log's `meta` lists the files. A file is removed only after it has durably left that list.
+- A truncation leaves the files as they are, because a reader may still have the old rows.
+- A start removes unlisted files only after it has accepted the log, which may have lost its WAL.
+- A reader that misses a file repeats its query, because a read transaction does not keep the purge
+  from removing a file. If the row is still there, its checksum counts as wrong.
+- Storage keeps all files open, so it can rewrite one that was removed by mistake. It closes a
+  purged file in a thread, so no write waits while blocks are freed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A reply begins with its length. A stream therefore reads a `FrozenTree` twice: first to measure the
 reply, and then to send it as fast as the client reads. A modest reply is kept from the first pass.
+
+A stream ends its connection after three session timeouts, or after a stall of 2 s while another
+stream waits for room. A read that becomes large only after a later write of its connection was
+forwarded is not streamed.
 """
 
 from __future__ import annotations

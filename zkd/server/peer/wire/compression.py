@@ -63,7 +63,8 @@ def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
 
 
 class Deflater:
-    """Compresses a byte stream into frames, a limited amount for each call of `take`."""
+    """Compresses a byte stream into frames, a limited amount for each call of `take`, so that a
+    large batch does not delay the heartbeats of other connections."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.compressobj(LEVEL, zlib_ng.DEFLATED, _RAW)

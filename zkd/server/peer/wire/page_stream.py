@@ -1,5 +1,13 @@
 """The snapshot that consists of the tree file's pages, and how a learner asks for it.
 
+- The learner's SNAPPROGRESS lets the verification take longer than initLimit. The learner reads
+  nothing then, so each report also postpones the sender's `TCP_USER_TIMEOUT`. While its disk writes
+  the file, it repeats the total number of pages.
+- After any failed snapshot, the learner does not ask for pages until one has succeeded. A damaged
+  sender then reads its znodes, notices the damage, and hands over.
+- Relays and observer masters send no pages. Their observer would try another server after a
+  failure, and the damage would raise no alert.
+
 Source: docs/development/quorum-protocol.md 6.5.
 """
 

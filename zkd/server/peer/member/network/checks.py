@@ -3,6 +3,11 @@ connection, and a voter's name that no longer resolves.
 
 A fault counts only while that voter shows that it runs, so a member that is down or frozen is not
 reported here. See docs/development/quorum-protocol.md 22.
+
+A probe opens a new connection, because firewalls usually pass existing ones. Its answer must equal
+the voter's other answers, because another program may have the port. If only the ping on the
+election connection fails, this server connects again: the voter may be unable to connect, and needs
+a connection for its own check. If this server's own name has a new address, its quorum port moves.
 """
 
 from __future__ import annotations
