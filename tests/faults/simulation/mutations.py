@@ -411,7 +411,7 @@ def _confirm_at_the_relay() -> list[Patch]:
     return [(SessionReports, "ask", asking)]
 
 
-# ---- the rules of docs/development/elections.md
+# ---- the rules of docs/development/zab.md, "Connections through an election"
 
 
 def _resume_without_a_barrier() -> list[Patch]:

@@ -1,4 +1,4 @@
-"""A front-end whose connections outlast a role, by the rules of docs/development/elections.md.
+"""A front-end whose connections outlast a role, by the rules of docs/development/zab.md.
 
     WAITING -> RESUMING -> BARRIER -> SERVING
 

@@ -1,4 +1,4 @@
-"""What must hold for clients whose connections outlast a role (docs/development/elections.md).
+"""What must hold for clients whose connections outlast a role (docs/development/zab.md).
 
     once       no write is committed twice
     order      the writes of a connection are committed in its order, without a gap

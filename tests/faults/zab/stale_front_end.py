@@ -4,7 +4,7 @@
     a write or sync closes a connection that is cut off
     the owner of a lock gets no reply while `Leases.replies_until` has passed
 
-The rules: docs/development/elections.md.
+The rules: docs/development/zab.md, "Old data on an observer".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The observers of a region share one stream (docs/development/regions.md)."""
+"""The observers of a region share one stream (docs/development/zab.md, "Relays")."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ passes on commits and the answers to syncs in the leader's order.
 An observer from a faster follower may be ahead within the epoch. All its transactions are
 committed, so it waits until this server has caught up, where Apache ZooKeeper would send TRUNC.
 
-Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10 and regions.md.
+Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10 and zab.md, "Relays".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The choice of a region's relay, the member that passes the leader's stream to its observers.
 
 A member that uses a relay never offers to be one, so there are no cycles. A member's rank falls
-only if its process stalls, so two never choose each other. See docs/development/regions.md.
+only if its process stalls, so two never choose each other. See docs/development/zab.md, "Relays".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 In the new role, the member first ensures that the leader executes no request forwarded in the
 earlier role (the *fence*). It then applies every such request that was executed (the *barrier*). So
 each write in flight is either answered from its transaction or sent again. Times are milliseconds
-of a monotonic clock. See docs/development/elections.md.
+of a monotonic clock. See docs/development/zab.md, "Connections through an election".
 """
 
 from __future__ import annotations

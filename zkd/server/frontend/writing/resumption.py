@@ -5,7 +5,7 @@
 
 If a request can be neither answered nor safely resent, its connection is closed, so that no later
 request overtakes it. The rules are in zkd/zab/sessions/resumption.py, their reasons in
-docs/development/elections.md, and the peer's part in zkd/server/peer/member/roles/resumption.py.
+docs/development/zab.md, and the peer's part in zkd/server/peer/member/roles/resumption.py.
 """
 
 from __future__ import annotations

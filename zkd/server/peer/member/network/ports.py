@@ -1,7 +1,7 @@
 """The ports on which a member accepts learners.
 
 A voter's quorum port is open in every role, so that the others can test it before this server must
-lead. So is the quorum port of a member of a region (docs/development/regions.md). The observer
+lead. So is the quorum port of a member of a region (docs/development/zab.md). The observer
 master port is open while this server follows.
 """
 

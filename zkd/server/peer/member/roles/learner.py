@@ -294,7 +294,7 @@ class LearnerRole(PeerRole):
         applied: int,
     ) -> None:
         """Try to take a session over while its handshake still awaits the leader's confirmation.
-        See docs/development/elections.md, "A client that returns"."""
+        See docs/development/zab.md, "A client that returns"."""
         sessions, core = self._sessions, self._driver.core
         if core is None or not core.may_claim() or session in sessions.owners:
             return

@@ -2,7 +2,7 @@
 
 A front-end can keep client connections through an election. A learner then revalidates their
 sessions with the leader, which from then on refuses their writes from before the election. The
-learner answers after a sync() with the leader. See docs/development/elections.md.
+learner answers after a sync() with the leader. See docs/development/zab.md.
 """
 
 from __future__ import annotations
