@@ -1,4 +1,4 @@
-"""The steps of docs/members.md from one server to three and back, each in its worst order: the
+"""The steps of docs/ensembles.md from one server to three and back, each in its worst order: the
 servers that lack a write start first. tests/project/systemd/test_pages.py types the
 section."""
 

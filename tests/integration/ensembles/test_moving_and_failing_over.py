@@ -1,5 +1,5 @@
 """Two procedures of the manual, typed on six hosts beside applications that hold locks and write:
-the fail-over of docs/regions.md, and the move of docs/members.md."""
+the fail-over of docs/regions.md, and the move of docs/ensembles.md."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ TRACES = (
 
 
 def test_an_application_moves_to_its_own_ensemble_with_its_session(tmp_path: Path) -> None:
-    chosen = below("members.md", "Move an application to its own ensemble")
+    chosen = below("ensembles.md", "Move an application to its own ensemble")
     move = "echo zk4:2181,zk5:2181,zk6:2181 > shop.hosts; within 'test ! -e shop.hosts'"
     put_before(chosen, "zkd sessions", check(move))
     put_before(chosen, "printf 'server.5", check(TRACES, "/var/lib/zkd/...billing...end"))
@@ -148,4 +148,4 @@ def test_an_application_moves_to_its_own_ensemble_with_its_session(tmp_path: Pat
         reports("shop", sessions=1),
         reports("billing", sessions=1),
     ]
-    follow_here("members.md", tmp_path, SIX_HOSTS + FUNCTIONS + SHARED, chosen=chosen)
+    follow_here("ensembles.md", tmp_path, SIX_HOSTS + FUNCTIONS + SHARED, chosen=chosen)

@@ -30,7 +30,7 @@ LOGINS = "Add company logins"
 MEMBERS = ("zk1", "zk2", "zk3")
 ON_A_MEMBER = LOGIN | {"ZKD_PROFILE": "/etc/zkd/profile"}
 SECURED = {";zk4:2181": "", ":2181": ":2281", " -a digest:super": ""}
-"""What differs on a secured ensemble in the commands of ensembles.md and members.md."""
+"""What differs on a secured ensemble in the commands of ensembles.md."""
 SECURED |= {
     "1 zk1 ": "1 zk1:2281 ",
     "4 with it, then add it": "4 with it, then add it\nit needs...",
@@ -124,7 +124,8 @@ def test_lost_machines_are_replaced(hosts: Hosts) -> None:
     anew(hosts)
     desk = hosts["desk"]
     shell(hosts["zk3"], ERASE)
-    follow_steps("members.md", page("members.md", "On a secured ensemble"), desk, LOGIN)
+    follow_steps("ensembles.md", page("ensembles.md", "On a secured ensemble"), desk, LOGIN)
+    shell(desk, "ssh zk3 rm -r zk3")
     assert modes(desk, "--profile main/profile") == ["follower", "follower", "leader"]
 
     shell(hosts["zk3"], ERASE)
@@ -139,12 +140,8 @@ def test_ensembles_are_changed_by_their_files(hosts: Hosts) -> None:
     anew(hosts)
     on_zk1(hosts, "regions.md", page("regions.md", "Multiple data centers"))
     on_zk1(hosts, "ensembles.md", page("ensembles.md", "Show the members", changed=SECURED))
-    sections = ["Replace a member", "Add a member", "Remove a member"]
-    states = {
-        "Replace a member": lambda: prepare(hosts, "zk3"),
-        "Add a member": lambda: prepare(hosts, "zk4"),
-    }
-    on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED), states)
+    prepare(hosts, "zk3")
+    on_zk1(hosts, "ensembles.md", page("ensembles.md", "On any other ensemble", changed=SECURED))
 
 
 def test_ensembles_are_changed_while_they_run(hosts: Hosts) -> None:
@@ -153,8 +150,8 @@ def test_ensembles_are_changed_while_they_run(hosts: Hosts) -> None:
     sections = ["Rolling restart", "Move the leader"]
     on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED))
     # Without "Dynamic reconfiguration": a secured ensemble has reconfigEnabled and a superuser.
-    sections = ["Add a member without a restart", "Remove a member without a restart"]
-    on_zk1(hosts, "members.md", page("members.md", *sections, changed=SECURED))
+    sections = ["Add a member", "Remove a member"]
+    on_zk1(hosts, "ensembles.md", page("ensembles.md", *sections, changed=SECURED))
 
 
 def test_backup_and_restore(hosts: Hosts) -> None:

@@ -78,13 +78,13 @@ def test_operations(booted: Machine) -> None:
     follow("operations.md", booted, environment, states)
 
 
-# ---- docs/ensembles.md and members.md: on an ensemble of three and a new machine
+# ---- docs/ensembles.md: on an ensemble of three and a new machine
 
-PAGE = "members.md"
-REPLACING = "Replace a member"
+PAGE = "ensembles.md"
+RUNNING = ("Show the members", "Rolling restart", "Move the leader")
+REPLACING = "On any other ensemble"
 RENAMING = "Change an IP address or host name"
-BY_FILES = ("Add a member", "Remove a member")
-BY_RECONFIG = ("Dynamic reconfiguration", *(f"{title} without a restart" for title in BY_FILES))
+RESIZING = ("Dynamic reconfiguration", "Add a member", "Remove a member")
 GROWING = "From one server to three, and back"
 STANDALONE = """
 systemctl stop zkd zkd@zk2 zkd@zk3
@@ -115,13 +115,12 @@ def below(*sections: str) -> list[Step]:
 
 @pytest.mark.suite("operation")
 def test_ensembles(booted: Machine) -> None:
-    follow("ensembles.md", booted, build(booted))
+    follow_steps(PAGE, below(*RUNNING), booted, build(booted))
 
 
-@pytest.mark.parametrize("sections", [BY_RECONFIG, BY_FILES], ids=["reconfig", "files"])
 @pytest.mark.suite("operation")
-def test_a_member_is_added_and_removed(sections: tuple[str, ...], booted: Machine) -> None:
-    follow_steps(PAGE, below(*sections), booted, build(booted) | {"ZKD_PASSWORD": "secret"})
+def test_a_member_is_added_and_removed(booted: Machine) -> None:
+    follow_steps(PAGE, below(*RESIZING), booted, build(booted) | {"ZKD_PASSWORD": "secret"})
 
 
 @pytest.mark.parametrize("host", ["zk3", "zk4"])

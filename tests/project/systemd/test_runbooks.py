@@ -176,7 +176,7 @@ SECTIONS = {
     },
 }
 """What happens before a section, where a page has ways for several states: see `pages.follow`."""
-PROCEDURES = {"machine-replaced": ("members.md", "Replace a member")}
+PROCEDURES = {"machine-replaced": ("ensembles.md", "On any other ensemble")}
 """The page and section that a runbook links to instead of repeating its commands."""
 
 

@@ -42,7 +42,7 @@ _DATA = (LOG_NAME, OLD_LOG_NAME, TREES)
 _KNOWN = (IDENTITY_NAME, KEY_NAME, KEY_UNUSED_NAME, MEMBERS_NAME, PROGRESS_NAME, "diverged.json")
 """The files in which a member remembers its ensemble."""
 _HAS_DATA = "this directory already contains server data"
-_GROWING = 'docs/members.md, "From one server to three, and back"'
+_GROWING = 'docs/ensembles.md, "From one server to three, and back"'
 
 
 @dataclass(frozen=True, slots=True)
