@@ -28,14 +28,14 @@ commonLabels: {}
 commonAnnotations: {}
 
 # If this is empty, a member requests one CPU and has 1Gi of memory. Set no CPU limit: a throttled
-# leader delays every write.
+# leader delays every write. The memory limit becomes the server's memory budget.
 resources: {}
 
 persistence:
   enabled: true     # if false, a pod loses its data when it is deleted
   storageClass: ""  # "-" means no class; global.storageClass overrides it
   accessModes: [ReadWriteOnce]
-  size: 8Gi
+  size: 8Gi         # an upgrade can change neither the size nor the class
   annotations: {}
   labels: {}
   selector: {}
@@ -56,9 +56,13 @@ updateStrategy:
   type: RollingUpdate     # OnDelete: only the pods that you delete get the new values
   force: false            # upgrade even if that stops the quorum
   admissionPolicy: false  # let the API server refuse too, for Argo CD and helm rollback
+  # The policy needs Kubernetes 1.30, and the right to create a cluster-wide ValidatingAdmissionPolicy.
+  # It cannot see which pod is down, so it also refuses some harmless updates. To force an update, run
+  # `kubectl annotate statefulset RELEASE-zookeeper zkd/force=true`. Remove the annotation afterward.
 
 # Keys of zoo.cfg (docs/configuration.md). They override the keys that the chart derives from other
 # values. $(NAME) is replaced with a variable from extraEnvVars, which can come from a Secret.
+# With another address or protocol of the admin server, the liveness probe can restart a busy server.
 zooCfg:
   frontends: 1
   snapshot.interval: 1h
@@ -86,6 +90,7 @@ tls:
     existingSecret: ""
 
 # SASL logins. Lists of users and of passwords are separated by commas, and have the same order.
+# A password cannot contain commas, semicolons or spaces.
 auth:
   client:
     enabled: false
@@ -96,7 +101,7 @@ auth:
     serverUsers: member
     learnerUser: ""     # the user that members log in as; default: the first of serverUsers
     existingSecret: ""  # with the key quorum-server-password
-  sessionKeySecret: ""  # with the key session.key; by default the members make one
+  sessionKeySecret: ""  # with the key session.key; by default the members make one. A change ends all sessions
 
 metrics:
   enabled: false
@@ -104,7 +109,7 @@ metrics:
   service:
     port: 9141
     annotations: {}
-  # These two need the Prometheus Operator.
+  # These two need the Prometheus Operator. If it selects objects by label, set additionalLabels.
   serviceMonitor:
     enabled: false
     interval: 15s

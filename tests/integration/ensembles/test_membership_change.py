@@ -1,4 +1,4 @@
-"""Changing the servers of an ensemble by files and restarts, in docs/ensembles.md's order."""
+"""Changing the servers of an ensemble by files and restarts, in the order of docs/ensembles.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the members whose shared settings differ from the other members'. Pure."""
+"""Finds the members whose shared settings differ from the other members'. Pure.
+
+The members exchange fingerprints of the settings in force, and never values. Members that run
+Apache ZooKeeper or zkd 1.3.0 are not compared.
+"""
 
 from __future__ import annotations
 

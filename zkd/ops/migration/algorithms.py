@@ -1,6 +1,10 @@
 """Compares the JDK's lists of disabled algorithms with zkd's TLS. Pure.
 
 Source: the comments on these lists in the JDK's file java.security.
+
+If Java disables a cipher suite that zkd would offer, the plan writes ssl.ciphersuites and
+ssl.quorum.ciphersuites: the earlier list, or else the suites with forward secrecy, without those
+that Java disables. A value from `--set` is left as it is.
 """
 
 from __future__ import annotations

@@ -2,6 +2,13 @@
 
 While zkd runs, the old unit is a *stand-in*: it has no process, starts after zkd, and stops before
 zkd. Units that name the old unit therefore need no edit. No file of another program is changed.
+
+The stand-in consists of the drop-in zz-zkd.conf, and of a copy that outlasts the old installation.
+A stop of the stand-in does not reach zkd, so that the old package's scripts cannot stop zkd.
+
+If zkd's directory is inside the old dataDir, or below another user's directory, the service reaches
+it through a bind mount. At boot, the mount follows the units that the old server followed, and then
+waits up to 10 minutes for the directory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Returns a server from zkd to Apache ZooKeeper, after a failed switch or on request."""
+"""Returns a server from zkd to Apache ZooKeeper, after a failed switch or on request.
+
+Normally, Apache ZooKeeper starts on its old files and catches up from the leader. An export needs
+space for a draft, in zkd's dataDir or in /var/tmp. Without a systemd unit, Apache ZooKeeper starts
+with its recorded command line, and with zkd's jute.maxbuffer and extendedTypesEnabled.
+"""
 
 from __future__ import annotations
 
