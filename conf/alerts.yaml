@@ -9,6 +9,15 @@
 # `runbook` is a page in zkd's manual. To turn it into a link in Alertmanager, prefix it with the URL
 # of your copy of the manual:
 #     sed 's|runbook: |runbook_url: https://wiki.example/zkd/|' alerts.yaml
+#
+# Equivalents of Apache ZooKeeper's example alerts:
+#     server down                  ZkdMemberDown, ZkdQuorumLost
+#     connections, watches, files  ZkdConnectionsRefused, ZkdManyConnections, ZkdManyWatches, ZkdOpenFilesLow
+#     leader election              ZkdLeaderFlaps; a single election needs no action
+#     fsync or snapshot time       ZkdDiskSlow, ZkdStartWillBeSlow
+#     average latency              ZkdWritesSlow, ZkdLatencyBurns; avg_latency and max_latency cover the whole uptime
+#     JVM memory                   ZkdMemoryLow
+#     znodes, data size            ZkdTenantNearLimit and the disk alerts, because the tree is stored on disk
 groups:
   - name: zkd
     rules:

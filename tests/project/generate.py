@@ -1,9 +1,9 @@
 """Rewrites the generated parts of the manual in place: python -m tests.project.generate
 
 In docs/commands.md, `<!-- zkd status -->` introduces the usage of `zkd status`, `_TABLES` lists the
-other markers, and each part ends at `<!-- end -->`. Each page in `_PAGES` has one part, between
-`<!-- NAME: begin -->` and `<!-- NAME: end -->`. In docs/plugins.md, a code block after a line that
-ends with `FILE`: is that file of a project of `zkd plugins new`.
+other markers, and each part ends at `<!-- end -->`. `_PAGES` lists the parts of other pages,
+each between `<!-- NAME: begin -->` and `<!-- NAME: end -->`. In docs/plugins.md, a code block after
+a line that ends with `FILE`: is that file of a project of `zkd plugins new`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from typing import Any
 import click
 
 import zkd.testing as testing
+from tests.harness import monitoring
+from tests.project import api_reference
 from zkd.base.jute.protocol import Err
 from zkd.cli import options, shell_session
 from zkd.cli.commands import zkd
@@ -31,10 +33,11 @@ from zkd.plugins import api, support, template
 from zkd.server.admin.web.commands import COMMANDS
 from zkd.telemetry.metrics.table import TABLE, MetricType
 from zkd.telemetry.status.four_letter_words import WORDS
+from zkd.telemetry.status.health import CHECKS
 
 DOCS = Path(__file__).parents[2] / "docs"
 CODES: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_name("codes.toml").read_text())
-"""The meanings of the codes of `errors` and of `problems`."""
+"""The meanings of the codes of `reasons`, `errors` and `problems`."""
 _END = "<!-- end -->"
 _MARKED = re.compile(rf"(<!-- ((?!end )[a-z -]+) -->\n).*?(?={_END})", re.DOTALL)
 _WIDE = 10_000
@@ -46,9 +49,11 @@ def generated(name: str) -> str:
     if name == "plugins.md":
         return _EXAMPLE.sub(lambda block: block[1] + example_files()[block[2]], page)
     if name in _PAGES:
-        part = re.search(r"<!-- (\w+): begin -->\n(.*?)<!-- \1: end -->", page, re.DOTALL)
-        assert part is not None, f"{name} has no markers"
-        return page[: part.start(2)] + _PAGES[name]() + page[part.end(2) :]
+        for mark, text in _PAGES[name].items():
+            part = re.search(rf"<!-- {mark}: begin -->\n(.*?)<!-- {mark}: end -->", page, re.DOTALL)
+            assert part is not None, f"{name} has no markers for {mark}"
+            page = page[: part.start(1)] + text() + page[part.end(1) :]
+        return page
     commands = dict(_commands(zkd, click.Context(zkd, info_name="zkd")))
     return _MARKED.sub(lambda mark: mark[1] + _between(mark[2], commands), page)
 
@@ -187,6 +192,34 @@ def _admin_commands() -> str:
     return "\n".join(rows) + "\n\n"
 
 
+def _checks() -> str:
+    """An item for each check of /readyz."""
+    return "\n" + "".join(f"- `{name}`: {check.about}\n" for name, check in CHECKS.items()) + "\n"
+
+
+def _alerts() -> str:
+    """A row for each alert, the critical ones first."""
+    rows = ["", "| Alert | Severity | Condition | Must last |", "|---|---|---|---|"]
+    for severity in ("critical", "warning", "info"):
+        for name, rule in monitoring.alerts().items():
+            if rule["labels"]["severity"] == severity:
+                notes = rule["annotations"]
+                link = f"[`{name}`]({notes['runbook'].removeprefix('docs/')})"
+                summary = _without_templates(notes["summary"])
+                rows.append(f"| {link} | {severity} | {summary} | {rule.get('for', '')} |")
+    return "\n".join(rows) + "\n\n"
+
+
+def _without_templates(summary: str) -> str:
+    """An alert's summary with the name of each label in place of its value."""
+    text = re.sub(r"\{\{ with (\S+) \}\}(.*?)\{\{ \. \}\}\{\{ end \}\}", r"\2{{ \1 }}", summary)
+    text = re.sub(r"\{\{ or (\S+) `(.+?)` \}\}", r"{{ \1 }} or \2", text)
+    text = re.sub(r"\{\{ \$labels\.(\w+) \}\}", lambda label: label[1].upper(), text)
+    text = re.sub(r"\{\{ \$value .*?\}\}", "N", text)
+    assert "{{" not in text, summary
+    return text
+
+
 def _metrics() -> str:
     """A row for each metric, then one sentence with the metrics that no process feeds."""
     rows, zero = ["", "| Metric | Type | Description |", "|---|---|---|"], []
@@ -215,6 +248,7 @@ def _sql_views() -> str:
 
 EXAMPLES = ("auth.token", "observer.mirror", "snapshot.jsonl", "metrics.jsonfile")
 _EXAMPLE = re.compile(r"(`([\w.]+)`:\n\n```\w+\n).*?(?=```)", re.DOTALL)
+_TRACES = "[Traces](monitoring.md#traces)"
 REFERENCE: dict[str, tuple[Any, ...]] = {
     "Settings": (api.Setting, api.read_settings),
     "Logins": (api.Origin, api.Login, api.Redirect),
@@ -249,7 +283,7 @@ def _plugin_values() -> str:
 
 
 def _declaration(node: ast.ClassDef | ast.FunctionDef, value: Any) -> Iterator[str]:
-    text = (ast.get_docstring(node) or "").replace("docs/traces.md", "[Traces](traces.md)")
+    text = (ast.get_docstring(node) or "").replace("docs/monitoring.md", _TRACES)
     if isinstance(node, ast.FunctionDef):
         yield f"`{value.__module__.replace('znode_values', 'api')}.{_signature(node)}`"
         yield text
@@ -313,12 +347,14 @@ def _signature(node: ast.FunctionDef, owner: str = "") -> str:
     return f"{name}({parameters}) -> {result}"
 
 
-_PAGES = {
-    "admin.md": _admin_commands,
-    "configuration.md": document.markdown,
-    "metrics.md": _metrics,
-    "plugin-values.md": _plugin_values,
-    "sql.md": _sql_views,
+_PAGES: Mapping[str, Mapping[str, Callable[[], str]]] = {
+    "configuration.md": {"keys": document.markdown},
+    "diagnosis.md": {"reasons": lambda: f"\n{_codes('reasons')}\n", "views": _sql_views},
+    "http.md": {"commands": _admin_commands, "checks": _checks},
+    "http-reference.md": {"api": api_reference.markdown},
+    "metrics.md": {"metrics": _metrics},
+    "monitoring.md": {"alerts": _alerts},
+    "plugin-values.md": {"values": _plugin_values},
 }
 PAGES = ("commands.md", "plugins.md", *_PAGES)
 

@@ -801,7 +801,7 @@ class PushingExporter(MetricsExporter):
 class Span:
     """An OpenTelemetry span for a request, or for one hop of a write.
 
-    - `name`, `attributes`: as docs/traces.md lists them.
+    - `name`, `attributes`: as docs/monitoring.md lists them.
     - `trace_id`, `span_id`: IDs of 128 and of 64 bits.
     - `parent_id`: the `span_id` of the parent, or 0 for a request.
     - `start_ns`, `end_ns`: times in ns since the Unix epoch.

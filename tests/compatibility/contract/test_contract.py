@@ -17,8 +17,9 @@ import zkd
 from tests.compatibility.contract import surface
 from tests.compatibility.contract.record import RECORD, RELEASES, ROOT
 from tests.compatibility.contract.surface import Surface
-from tests.project.generate import CODES, DOCS
+from tests.project.generate import CODES
 from zkd.base import installation, releases
+from zkd.server.admin.console.errors import STATUSES
 from zkd.telemetry.status.problems import EVENT_LIMITS, RATE_LIMITS
 
 PROMISED: Surface = json.loads(RECORD.read_text())
@@ -111,12 +112,8 @@ def test_the_manual_explains_every_code() -> None:
     """To fix: edit tests/project/codes.toml, and run python -m tests.project.generate."""
     used = {*surface.codes(), *(row[-4] for row in (*RATE_LIMITS, *EVENT_LIMITS))}
     of_commands = {*CODES["errors"], *CODES["problems"]}
-    of_servers: set[str] = set()
-    for page, header in (("admin.md", "| Code | Reason |"), ("api.md", "| Status | `code` |")):
-        table = (DOCS / page).read_text().partition(header)[2].partition("\n\n")[0]
-        of_servers.update(re.findall(r"`(\w+)`", table))
-    assert used - of_commands - of_servers == set()
-    assert of_commands - used == set()
+    assert used - of_commands - CODES["reasons"].keys() - STATUSES.keys() == set()
+    assert (of_commands | CODES["reasons"].keys()) - used == set()
 
 
 def test_metrics() -> None:

@@ -289,10 +289,7 @@ def test_every_alert_has_a_page_that_there_is(name: str) -> None:
     page = rule["annotations"]["runbook"]
     assert f"`{name}`" in (ROOT / page.partition("#")[0]).read_text()
     manual = (ROOT / "docs" / "monitoring.md").read_text()
-    headings = {"critical": "Critical alerts", "warning": "Warning alerts", "info": "Grouping"}
-    [section] = [text for text in manual.split("\n### ") if f"[`{name}`](" in text]
-    assert section.startswith(headings[rule["labels"]["severity"]])
-    assert f"[`{name}`]({page.removeprefix('docs/')})" in section
+    assert f"[`{name}`]({page.removeprefix('docs/')}) | {rule['labels']['severity']} |" in manual
 
 
 def test_every_alert_has_a_real_fault() -> None:

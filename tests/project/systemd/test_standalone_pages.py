@@ -18,9 +18,9 @@ systemctl start zkd
 """
 WITH_DATA = f"{SERVER}zkd shell create /app x && zkd shell create /app/config workers=4\n"
 BEFORE = {
-    **dict.fromkeys(("configuration", "admin", "sasl", "security", "metrics", "logs"), NO_SERVER),
+    **dict.fromkeys(("configuration", "sasl", "security", "metrics", "logs"), NO_SERVER),
     "tls": f"{NO_SERVER}; id zkd || useradd --system zkd",
-    "sql": "true",
+    "diagnosis": "true",
     "performance": SERVER,
     "tenants": SERVER,
     "limits": f"{SERVER}zkd shell create /app x\n",
@@ -55,15 +55,26 @@ def test_the_readme(tmp_path: Path) -> None:
     follow_here("README.md", tmp_path, before, chosen=steps(ROOT / "README.md"))
 
 
+def http_steps(*, of_stream: bool) -> list[Step]:
+    """The change stream has a server of its own."""
+    every = steps(ROOT / "docs" / "http.md")
+    return [step for step in every if (step.section == "Change stream") == of_stream]
+
+
+@pytest.mark.suite("operation")
+def test_http(tmp_path: Path) -> None:
+    follow_here("http.md", tmp_path, NO_SERVER, chosen=http_steps(of_stream=False))
+
+
 @pytest.mark.suite("operation")
 def test_change_stream(tmp_path: Path) -> None:
     """The first stream of a server begins a moment after the server serves, and reports what came
     before as a gap. A reader of the page types more slowly than that."""
-    chosen = list(steps(ROOT / "docs" / "change-stream.md"))
+    chosen = http_steps(of_stream=True)
     write = next(at for at, step in enumerate(chosen) if step.command.startswith("zkd shell"))
     begun = Step(chosen[write].line, "curl -sN --max-time 1 localhost:8080/changes", ["retry: ..."])
     chosen.insert(write, begun)
-    follow_here("change-stream.md", tmp_path, chosen=chosen)
+    follow_here("http.md", tmp_path, chosen=chosen)
 
 
 RESTARTED = (

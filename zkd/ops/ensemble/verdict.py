@@ -3,6 +3,10 @@
 `judge` takes the members' reports (reports.py). It adds up their own problems, decides the state of
 the members that have not answered, and finds the problems that only a comparison shows. A view
 reads what it can, and judges nothing itself.
+
+A member that does not answer is `member_silent` while the leader is connected to it, and then
+`member_down`. If the leader does not report its followers, or the member is an observer, it stays
+`member_silent` while its election connection is open.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Runs one statement on a read-only, in-memory database that contains only the views."""
+"""Runs one statement on a read-only, in-memory database that contains only the views.
+
+Writes, `ATTACH`, extensions, and pragmas other than `table_info`, `table_xinfo` and `function_list`
+are refused.
+"""
 
 from __future__ import annotations
 

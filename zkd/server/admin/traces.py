@@ -5,6 +5,14 @@
 
 The plugin is imported at the start if the configuration selects it. Otherwise it is imported at the
 first sample after a reload, so a server without traces does not need its packages.
+
+Under overload a write may lack child spans, because this low-priority process must collect their
+times within one second and 512 commits. `zkd_traces_dropped_total` has these reasons:
+
+    export   the collector or the plugin failed. A partly rejected batch counts as lost, because
+             the collector does not say which spans it rejected.
+    queue    5,000 requests were already waiting for the collector.
+    busy     a front-end had more than 50 samples in 50 ms, or this process had not started.
 """
 
 from __future__ import annotations

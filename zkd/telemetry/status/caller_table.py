@@ -1,4 +1,9 @@
-"""The rows of the table of callers, how they are merged, and which a full table keeps. Pure."""
+"""The rows of the table of callers, how they are merged, and which a full table keeps. Pure.
+
+The table takes 1/128 of `memory.budget`, and at most 4 MiB. When it is full, the logins and
+addresses with the most rows lose some, and all `digest` names count as one login. A flood therefore
+displaces mostly itself.
+"""
 
 from __future__ import annotations
 

@@ -98,9 +98,9 @@ def _lag(gathered: Gathered, config: Config) -> str:
 
 
 CHECKS: Final[Mapping[str, ReadinessCheck]] = {
-    "processes": ReadinessCheck("All server processes respond.", _processes),
+    "processes": ReadinessCheck("All server processes respond within 5 seconds.", _processes),
     "quorum": ReadinessCheck(
-        "The server is a leader, follower or observer; always true for a standalone server.",
+        "The server is standalone, a leader, a follower or an observer. Read-only mode fails.",
         _quorum,
     ),
     "serving": ReadinessCheck("The server is serving clients.", _serving),

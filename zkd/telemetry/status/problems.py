@@ -77,7 +77,7 @@ _PAGES: Final = {
     "tree_damaged": "repair.md",
     "data_put_aside": "repair.md",
     "diverged": "repair.md",
-    "task_failing": "admin.md",
+    "task_failing": "diagnosis.md",
     "plugin_not_running": "diagnosis.md",
     "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",

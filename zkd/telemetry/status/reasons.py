@@ -1,7 +1,7 @@
 """The reasons that a server gives for refusing clients or writes, and their lines in `srvr`.
 
 Each reason has a code for programs and a sentence for people. `srvr` shows the sentence after a
-label, and the code in the next line. docs/admin.md lists the codes.
+label, and the code in the next line. docs/diagnosis.md lists the codes.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ PACKERS = {"gzip": gzip.compress, "zlib": zlib.compress, "zstd": lambda d: b"".j
 
 
 def test_the_manual_has_every_route_and_code() -> None:
-    text = (Path(__file__).parents[4] / "docs" / "api.md").read_text()
+    text = (Path(__file__).parents[4] / "docs" / "http-reference.md").read_text()
     assert [one.path for one in ROUTES if f"{one.method} {PREFIX}{one.path}" not in text] == []
     assert [code for code in STATUSES if f"`{code}`" not in text] == []
 

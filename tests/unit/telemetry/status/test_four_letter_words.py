@@ -497,5 +497,5 @@ def test_parts_name_what_grows(config: configuration.Config) -> None:
 def test_a_star_allows_every_word_and_the_manual_describes_it(word: str, tmp_path: Path) -> None:
     config = configuration.load(None, {"dataDir": str(tmp_path), "4lw.commands.whitelist": "*"})
     assert config.four_letter_allowed(word, "192.0.2.1")
-    manual = (Path(__file__).parents[4] / "docs" / "admin.md").read_text()
+    manual = (Path(__file__).parents[4] / "docs" / "http.md").read_text()
     assert any(f"`{word}`" in row.split(" | ")[0] for row in manual.splitlines() if row[:1] == "|")

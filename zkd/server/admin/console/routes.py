@@ -1,4 +1,4 @@
-"""The table of the routes of the console's API, which docs/api.md describes."""
+"""The table of the routes of the console's API. web/api.toml describes their answers."""
 
 from __future__ import annotations
 

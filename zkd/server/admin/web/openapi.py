@@ -1,12 +1,15 @@
 """The OpenAPI 3.1 document at /openapi.json.
 
 The document is generated from the tables of the commands and of the console's routes, so it cannot
-disagree with them.
+disagree with them. The fields of the API's answers are in api.toml.
 """
 
 from __future__ import annotations
 
 import re
+import tomllib
+from functools import cache
+from importlib import resources
 from typing import Final
 
 from zkd import __version__
@@ -27,8 +30,13 @@ def description(command_url: str, *, with_console: bool = False) -> Json:
     """Return the whole document. `command_url` is the path below which the commands are."""
     url = "/" + command_url.strip("/")
     paths = _health() | {f"{url}/{command.names[0]}": _command(command) for command in COMMANDS}
-    for route in ROUTES if with_console else ():
-        paths.setdefault(PREFIX + route.path, {})[route.method.lower()] = _api_route(route)
+    schemas: Json = {}
+    if with_console:
+        api = _answers()
+        for route in ROUTES:
+            operation = _api_route(route, api["routes"][route.name])
+            paths.setdefault(PREFIX + route.path, {})[route.method.lower()] = operation
+        schemas = {name: _api_object(name, api["objects"]) for name in api["objects"]}
     answer = _object({"command": TEXT, "error": {"type": ["string", "null"]}}, ["command", "error"])
     return {
         "openapi": "3.1.0",
@@ -40,7 +48,7 @@ def description(command_url: str, *, with_console: bool = False) -> Json:
         },
         "paths": paths,
         "components": {
-            "schemas": {"Answer": answer | {"additionalProperties": True}},
+            "schemas": {"Answer": answer | {"additionalProperties": True}, **schemas},
             "securitySchemes": {
                 "authorization": {
                     "type": "apiKey",
@@ -151,8 +159,8 @@ def _command(command: AdminCommand) -> Json:
 FIELDS: Final = {
     "path": ("string", "The path of a znode."),
     "prefix": ("string", "Return only names that start with this prefix."),
-    "sort": ("string", "The order that docs/api.md names; after `-`, the largest come first."),
-    "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
+    "sort": ("string", "The order; after `-`, the largest come first."),
+    "acl": ("array", "Entries of `scheme`, `id` and `perms`. A digest entry may have `password`."),
     "mode": ("string", "What is done with the entries: add, remove or replace."),
     "aversion": ("integer", "The expected version of the ACL."),
     "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
@@ -179,7 +187,7 @@ FIELDS: Final = {
     "scope": ("string", "What is restored: subtree (the default), missing or znode."),
     "plan": ("string", "The field `plan` of the plan that was shown."),
     "version": ("integer", "The expected version of the znode."),
-    "czxid": ("string", "The expected czxid of the znode, such as 0x1a2b."),
+    "czxid": ("string", "The expected czxid, which detects a recreated znode."),
     "data": (["string", "null"], "The data, base64-encoded."),
     "id": ("string", "A session ID, such as 0x100000a."),
     "name": ("string", "The name of a runbook."),
@@ -192,24 +200,35 @@ FIELDS: Final = {
 """The type and the meaning of each parameter and each field of a body."""
 
 
-def _api_route(route: ApiRoute) -> Json:
+@cache
+def _answers() -> Json:
+    return tomllib.loads(resources.files(__name__).joinpath("api.toml").read_text("utf-8"))
+
+
+def _api_route(route: ApiRoute, about: dict[str, str]) -> Json:
+    """Return the operation of a route. `about` is its entry in api.toml."""
     named = [(f"{name}!", "path") for name in re.findall(r"\{(\w+)\}", route.path)]
     named += [(name, "query") for name in route.query.split()]
     parameters = [
-        _parameter(name.rstrip("!"), place, required=name.endswith("!"), schema=_schema(name))
+        _parameter(
+            name.rstrip("!"), place, required=name.endswith("!"), schema=_schema(name, about)
+        )
         for name, place in named
     ]
-    success = _response("See docs/api.md.", {"type": "object"})
     failure = _response("An error.", _object({"error": TEXT, "code": TEXT}, ["error"]))
     if route is RETURN:
-        success = {"description": "A redirect to the console."}
+        success: Json = {"description": "A redirect to the console."}
         failure["content"] = {"text/html": {}}
+    else:
+        success = _response("Success.", _reference(about["answer"]))
     summary = route.summary or route.function.__doc__ or route.name
     operation = _operation(f"console_{route.name}", summary, "console", parameters=parameters)
     operation["responses"] = {str(route.status): success, "default": failure}
+    if "limits" in about:
+        operation["description"] = about["limits"]
     if route.method in ("POST", "PUT"):
         fields = route.body.split()
-        properties = {name.rstrip("!"): _schema(name) for name in fields}
+        properties = {name.rstrip("!"): _schema(name, about) for name in fields}
         required = [name[:-1] for name in fields if name.endswith("!")]
         operation["requestBody"] = _body(_object(properties, required))
     if route.need is not Need.NOTHING:
@@ -217,6 +236,29 @@ def _api_route(route: ApiRoute) -> Json:
     return operation
 
 
-def _schema(name: str) -> Json:
-    kind, meaning = FIELDS[name.rstrip("!")]
-    return {"type": kind, "description": meaning}
+def _schema(name: str, about: dict[str, str]) -> Json:
+    kind, meaning = FIELDS[name := name.rstrip("!")]
+    return {"type": kind, "description": about.get(name, meaning)}
+
+
+def _api_object(name: str, objects: dict[str, dict[str, str]]) -> Json:
+    """Return the schema of an object of api.toml, with the fields of the objects in `_with`."""
+    properties: Json = {}
+    for field, text in objects[name].items():
+        if field == "_with":
+            for other in text.split():
+                properties |= _api_object(other, objects)["properties"]
+        else:
+            kind, _, meaning = text.partition(": ")
+            properties[field] = {"anyOf": [_type(kind), {"type": "null"}], "description": meaning}
+    return {"type": "object", "properties": properties}
+
+
+def _type(kind: str) -> Json:
+    if kind.endswith("[]"):
+        return {"type": "array", "items": _type(kind.removesuffix("[]"))}
+    return {"type": kind} if kind.islower() else _reference(kind)
+
+
+def _reference(name: str) -> Json:
+    return {"$ref": f"#/components/schemas/{name}"}

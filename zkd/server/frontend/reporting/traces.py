@@ -2,6 +2,11 @@
 
 Of the requests that arrive together from a client, only the first can be chosen. Its timing, called
 a sample, is taken when the request is answered.
+
+`trace.rate` is divided equally among the front-ends. Connect requests, authentication, pings and
+`sync` are not traced. Neither are writes refused without a transaction, or reads queued after their
+client's write. A slow write that was not sampled has no request size, and has a path only if it
+changed a znode.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-// Requests to the JSON API (docs/api.md).
+// Requests to the JSON API (docs/http.md).
 
 const BASE = new URL("../api/v1/", location.href);
 const TIMEOUT_MS = 15000;
