@@ -11,7 +11,9 @@ from __future__ import annotations
 import ast
 import dataclasses
 import inspect
+import itertools
 import re
+import textwrap
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -250,14 +252,20 @@ EXAMPLES = ("auth.token", "observer.mirror", "snapshot.jsonl", "metrics.jsonfile
 _EXAMPLE = re.compile(r"(`([\w.]+)`:\n\n```\w+\n).*?(?=```)", re.DOTALL)
 _TRACES = "[Traces](monitoring.md#traces)"
 REFERENCE: dict[str, tuple[Any, ...]] = {
-    "Settings": (api.Setting, api.read_settings),
-    "Logins": (api.Origin, api.Login, api.Redirect),
-    "Commits": (api.Commit, api.Change, api.Author, support.current_tree),
+    "Settings": (api.Setting, api.read_settings, api.settings),
+    "Logins": (
+        api.AuthProvider, api.AuthExchange, api.Origin, api.Login, api.Redirect,
+        api.AuthFailed, api.Expired, api.Disconnect, api.Unavailable,
+    ),
+    "Commits": (api.CommitObserver, api.Commit, api.Change, api.Author, support.current_tree),
     "Pages": (api.Page, api.PageRequest, api.PageAnswer),
-    "Trees": (api.SnapshotSource, api.SnapshotNode, api.ZnodeStat),
+    "Trees": (api.SnapshotFormat, api.SnapshotSource, api.SnapshotNode, api.ZnodeStat),
     "ACLs": (api.AclEntry, api.decode_acl, api.encode_acl),
-    "Metrics": (api.MetricFamily, api.SummaryValue, api.HistogramValue, api.PushingExporter),
-    "Audit events and traces": (api.AuditEvent, api.Span),
+    "Metrics": (
+        api.MetricsExporter, api.PushingExporter,
+        api.MetricFamily, api.SummaryValue, api.HistogramValue,
+    ),
+    "Audit events and traces": (api.AuditSink, api.AuditEvent, api.TraceExporter, api.Span),
     "Contract tests": (
         testing.AuthCase, testing.ObserverCase, testing.SnapshotCase, testing.MetricsCase,
     ),
@@ -294,14 +302,21 @@ def _declaration(node: ast.ClassDef | ast.FunctionDef, value: Any) -> Iterator[s
         if dataclasses.is_dataclass(value) and all(f.kw_only for f in dataclasses.fields(value)):
             fields.insert(0, "# keyword arguments only")
         yield "\n".join(["```python", *fields, "```"])
-    methods = [part for part in node.body if isinstance(part, ast.FunctionDef)]
-    rows = [
-        f"| `{_cell(_signature(one, node.name))}` | {_cell(about)} |"
-        for one in methods
-        if (about := ast.get_docstring(one))
-    ]
-    if rows:
-        yield "\n".join(["| Member | Description |", "|---|---|", *rows])
+    yield from _members(node)
+
+
+def _members(node: ast.ClassDef) -> Iterator[str]:
+    """A list item for each attribute and method that has a docstring."""
+    for before, part in itertools.pairwise(node.body):
+        match before, part:
+            case ast.AnnAssign(target=name), ast.Expr(value=ast.Constant(value=str(text))):
+                head, about = f"`{ast.unparse(name)}`", inspect.cleandoc(text)
+            case _, ast.FunctionDef() if about := ast.get_docstring(part) or "":
+                is_required = "abstractmethod" in map(ast.unparse, part.decorator_list)
+                head = f"`{_signature(part, node.name)}`{' (required)' if is_required else ''}"
+            case _:
+                continue
+        yield f"- {head}:\n{textwrap.indent(about, '  ')}"
 
 
 def _field(node: ast.AnnAssign) -> str:

@@ -33,7 +33,7 @@ TERMS = {
     "frequent elections": "runbooks/leader-flapping",
     "slow disk": "runbooks/slow-writes",
     "encryption at rest": "security",
-    "multi-tenancy": "tenants",
+    "multi-tenancy": "limits",
     "zookeeper browser": "diagnosis",
     "disk corruption": "repair",
     "rolling upgrade": "operations",

@@ -11,6 +11,18 @@ proves no identity, also on the server's own machine.
     C  strangers read names, any client lists paths, or one client can be taken over
     B  other machines read numbers, accounts without a role see sessions, there is no audit log, or
        one client can be a burden
+
+The grade A requires the following of each port:
+
+- client: SASL, a plugin's scheme or mutual TLS, and no plaintext port for other hosts;
+- four-letter commands: `dump`, `wchc`, `wchp`, `crst`, `srst` and `stmk` are not whitelisted;
+- admin: the default `admin.weak.schemes`, and for other hosts HTTPS with a login or a certificate;
+- metrics: loopback or mutual TLS, and no `metrics.top.public` without certificates;
+- between members: mutual TLS without `portUnification`; on loopback, SASL suffices.
+
+A stranger then still gets health checks, the console's files and local metrics without names.
+Unless certificates are required, a stranger also gets statistics, and a session that can only
+authenticate. The grade assumes that plugins reject wrong credentials.
 """
 
 from __future__ import annotations

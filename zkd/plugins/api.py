@@ -136,6 +136,11 @@ def settings(config: Config, plugin: str) -> dict[str, str]:
     """Return the settings of `plugin` without their key prefix.
 
     For `audit.log`, the line `plugin.audit.log.file=x` becomes `{"file": "x"}`.
+
+    This is for a plugin that declares no settings. zkd cannot tell which of its values are secret,
+    so it prints none except `true` and `false`. It masks a value in errors if the key contains
+    `passw`, `passphrase`, `secret` or `credential`, or ends in `token`, `key`, `pw`, `pwd`, `pass`
+    or `headers`.
     """
     prefix = f"plugin.{plugin}."
     return {k.removeprefix(prefix): v for k, v in config.items() if k.startswith(prefix)}
@@ -145,7 +150,8 @@ def read_settings(config: Config, plugin: str, declared: Sequence[Setting]) -> M
     """Return the value of each declared setting of `plugin` (`auth.ldap`), or None if it is unset.
 
     Each call reads the secret files again. Raises SettingError for an unknown, missing or malformed
-    setting, and for a file that cannot be read.
+    setting, and for a file that cannot be read. A secret file must not be world-readable. A process
+    that restarts reads the file again, and fails until the file is valid.
     """
     from zkd.plugins.declared import valid_values  # zkd.config is slow to import
 
@@ -173,7 +179,10 @@ class Origin:
 
 
 class AuthFailed(Exception):
-    """Raised to reject a client, which gets AUTHFAILED (-115) and is disconnected."""
+    """Raised to reject a client, which gets AUTHFAILED (-115) and is disconnected.
+
+    Client libraries do not reconnect after this error. HTTP callers get status 401.
+    """
 
 
 class Disconnect(Exception):
@@ -184,6 +193,10 @@ class Unavailable(Disconnect):
     """Raised if the back end does not answer, so that the credentials cannot be judged.
 
     The client is disconnected without a reply and tries again. HTTP callers get status 503.
+
+    After one more try within 2 s, repeated attempts and rechecks of the same credentials share a
+    few calls a second, for each scheme in each process. The others fail at once. Credentials that
+    have not failed yet are always checked, and the limit ends when the back end answers.
     """
 
 
@@ -258,11 +271,33 @@ class AuthProvider(ABC):
     """An authentication scheme (`org.apache.zookeeper.server.auth.AuthenticationProvider`).
 
     `authenticate`, `recheck`, `begin_exchange` and the methods for signing in run outside the event
-    loop and may block for up to `auth.timeout`. `authenticate` and `recheck` may also be `async`.
+    loop, may run concurrently, and may block for up to `auth.timeout`. `authenticate` and `recheck`
+    may also be `async`. The identity `("super", "")` has all permissions. Built in: `auth.digest`,
+    `auth.ip`, `auth.sasl`, `auth.x509` and `auth.ensemble`.
 
     A pure method does no I/O, does not wait, and gives the same result for the same arguments,
-    because the server may cache results. If such a call takes longer than 50 ms, the server
-    abandons it and the client must retry.
+    because the server may cache results. Front-ends call these methods, and the leader's peer does
+    for writes. After an exception or a result of the wrong type, `on_connect` gives no identity,
+    `is_valid` gives INVALIDACL, `matches` and `matches_path` do not match, `acl_ids` is replaced by
+    `matches`, `is_group` is true, `user_name` is empty, and `redact` gives `x`.
+
+    A pure method times out after it has computed or slept for 50 ms. Pauses of the process are
+    excluded, and the server waits up to a second for a call that gets no CPU time. A timeout
+    neither grants nor denies access:
+
+    - `is_valid`, `matches`: the request fails with OPERATIONTIMEOUT (-7), unless another ACL entry
+      allows it. The retry policies of kazoo and Curator retry this error.
+    - `matches` for a watch event: the connection is closed (`auth.undecided`). The client gets the
+      events of its one-time watches when it reconnects.
+    - `on_connect`: the connection gets the identity `undecided:SCHEME` until a later call succeeds.
+      Meanwhile, a request that an ACL would deny fails with OPERATIONTIMEOUT, and so does setting
+      an ACL whose `auth:` entry includes the scheme. The connection is closed if tenants or
+      `enforce.auth.schemes` depend on the scheme. An Apache ZooKeeper leader may answer NOAUTH.
+    - Other methods: a timeout is treated as an exception.
+
+    After three timeouts within a minute, the process suspends the provider's pure methods for a
+    minute, and at least until one of those calls has returned. Meanwhile, authentication and cached
+    results still work, and other calls are treated as timeouts.
     """
 
     scheme: str
@@ -285,6 +320,7 @@ class AuthProvider(ABC):
 
         May raise AuthFailed, Expired, Disconnect or Unavailable. An empty sequence means success
         without new identities. A timeout counts as Unavailable, any other exception as AuthFailed.
+        A login whose `expires_at` has passed counts as Expired.
         """
 
     def recheck(self, login: Login) -> Login | Awaitable[Login]:
@@ -341,8 +377,9 @@ class AuthProvider(ABC):
     def acl_ids(self, identity_id: str) -> Sequence[str] | None:
         """Return all ACL IDs that match `identity_id`, or None if they cannot be listed.
 
-        If this method returns a sequence, the server does not call `matches` for this identity. If
-        a provider overrides only `matches`, the server calls `matches`. Must be pure.
+        If this method returns a sequence, the server does not call `matches` for this identity, and
+        needs one lookup for each ACL entry, however many identities the client has. If a provider
+        overrides only `matches`, the server calls `matches`. Must be pure.
         """
         return (identity_id,)
 
@@ -354,6 +391,9 @@ class AuthProvider(ABC):
         `permission` is one bit that the entry grants: READ 1, WRITE 2, CREATE 4, DELETE 8 or
         ADMIN 16. If a provider overrides this method, the server calls it in place of `matches` and
         `acl_ids`. Must be pure.
+
+        To port a `ServerAuthenticationProvider`, move the body of its `matches` here.
+        `getSetAcls()` and `ServerObjs` have no equivalent.
         """
         return self.matches(identity_id, acl_id)
 
@@ -374,24 +414,26 @@ class AuthProvider(ABC):
         return acl_id
 
     def reload(self, config: Config) -> bool:
-        """Use changed settings or secret files, and return True. May block.
+        """Use changed settings or secret files, and return True. May block for up to 10 s.
 
-        Return False if the change needs a restart. After an exception, the provider must still work
-        with its earlier settings. The results of pure methods must not change.
+        Called at every reload. Return False (the default) if the change needs a restart. After an
+        exception, the server refuses the reload, and the provider must still work with its earlier
+        settings. The results of pure methods must not change.
         """
         return False
 
     def metrics(self) -> Sequence[MetricFamily]:
-        """Return the provider's counters and gauges. Must not block. Names start with `zkd_`.
+        """Return the provider's counters and gauges within 50 ms. Names start with `zkd_`.
 
         The server adds up the values of its processes.
         """
         return ()
 
     def trouble(self) -> str:
-        """Return why logins fail or are at risk now, or "" if all is well. Must not block.
+        """Return why logins fail or are at risk now, or "" if all is well, within 50 ms.
 
-        The console and `zkd doctor` show the sentence, so it must contain no secret.
+        The console and `zkd doctor` show the sentence, so it must contain no secret. It also raises
+        an alert.
         """
         return ""
 
@@ -403,7 +445,7 @@ class AuthProvider(ABC):
         return ()
 
     def close(self) -> None:
-        """Release resources. Called when the process stops."""
+        """Release resources within 0.3 s. Called when the process stops."""
         return None
 
 
@@ -451,6 +493,10 @@ class Author:
     - `identity`: `SCHEME:USER` of each login, separated by commas, or "" without a login.
     - `address`: the client's HOST:PORT.
     - `server`: the ID of the member to which the client was connected, or 0 on a standalone server.
+
+    A commit has no author for an expiry, with `history.retain=off`, and for the clients of an
+    Apache ZooKeeper member. Only a member that has just stopped knows the authors of its last
+    second. The delivery waits up to 15 s for its restart, and then continues without them.
     """
 
     identity: str
@@ -533,7 +579,8 @@ class Page(ABC):
     """An admin server endpoint that an observer provides. Runs in threads and may block.
 
     `path` is the URL path, starting with a slash. If clients must authenticate, only authenticated
-    callers reach the page, and an endless body ends when the caller's login ends.
+    callers reach the page, and an endless body ends when the caller's login ends. The limit is 64
+    clients, and a client that accepts nothing for 10 s is disconnected.
     """
 
     path: str
@@ -547,7 +594,9 @@ class CommitObserver(ABC):
     """A consumer that receives every committed transaction in order, at least once, in batches.
 
     The observer runs in its own thread in the admin process. It may block indefinitely without
-    slowing down the server. Its position is stored on disk under `name`.
+    slowing down the server. Its position is stored under `name` once a second, so the last
+    transactions are repeated after a crash. An observer that falls behind the log continues from
+    the history. Built in: `observer.commit_counter` and `observer.change_stream`.
     """
 
     name: str
@@ -560,33 +609,54 @@ class CommitObserver(ABC):
 
     once_per_ensemble: bool = False
     """Whether one member at a time runs the observer, with a position that all members share.
-    Otherwise every member runs it, with its own position.
+    Otherwise every member runs it, with its own position. The hook, `metrics`, `pages` and `close`
+    run on every member in both cases. A standalone server needs no lock.
+
+    The lock's session has a timeout of 6 s, within `minSessionTimeout` and `maxSessionTimeout`.
+    `zkd sessions` lists it with the address `zkd:0`. Its writes, at most two a second unless it is
+    catching up, have the author `super:observer NAME`, and are not delivered to such an observer.
+    While the tree is full, no other member can take the lock. While a call blocks,
+    `zkd_observer_lag_txns` rises on all members.
+
+    A member that lacks the next transactions calls `on_gap` only if no member that has them takes
+    the lock within 8 s. An offline restore or a recovery also causes a gap. A live restore and an
+    undo arrive as ordinary changes.
     """
 
     @abstractmethod
     def on_commit(self, batch: Sequence[Commit]) -> None:
-        """Process a non-empty batch. After an exception, the same batch is delivered again."""
+        """Process a non-empty batch. May block.
+
+        After an exception, the same batch is delivered again, with a delay that doubles from 0.1 s
+        to 30 s.
+        """
 
     def on_gap(self, after_zxid: int, upto_zxid: int, reason: str) -> None:
         """Handle the loss of the transactions after `after_zxid`, up to `upto_zxid`.
 
-        A gap occurs if the log was purged past the observer's position, if a transaction cannot be
-        decoded, if the server caught up from a snapshot, or if a restore replaced the server's
-        history. Delivery continues after `upto_zxid`, which may be lower than `after_zxid`. Read
-        the tree to get the current state.
+        Neither the log nor the history has these transactions: they have expired, arrived in a
+        snapshot, are damaged, have values that `history.omit` covers, or were replaced by a
+        restore. Delivery continues after `upto_zxid`, which may be lower than `after_zxid`. Catch
+        up with `current_tree`. May block, and is retried like `on_commit`.
         """
         return None
 
     def metrics(self) -> Sequence[MetricFamily]:
-        """Return the observer's metrics. Called from another thread. Names start with `zkd_`."""
+        """Return the observer's metrics. Names start with `zkd_`.
+
+        Called from another thread, and must not block. After an exception, the metrics are omitted.
+        """
         return ()
 
     def pages(self) -> Sequence[Page]:
-        """Return the admin server endpoints that this observer provides. Called once at startup."""
+        """Return the admin server endpoints that this observer provides.
+
+        Called once, from another thread, and may block. After an exception, there are no pages.
+        """
         return ()
 
     def close(self) -> None:
-        """Release resources. Called when the server stops."""
+        """Release resources within 2 s. Called when the server stops."""
         return None
 
 
@@ -651,7 +721,12 @@ class SnapshotSource(ABC):
 
 
 class SnapshotFormat(ABC):
-    """A file format for a whole tree. Runs in a short-lived child process and may block."""
+    """A file format for a whole tree. Runs in a short-lived child process and may block.
+
+    `--format` selects a format by its `name`. zkd chooses a file's format by its `suffix`, and
+    tries all formats if no suffix matches. The server also calls the hook at its start, to report
+    the plugin's state. Built in: `snapshot.zkd` and `snapshot.apache`.
+    """
 
     name: str
     suffix: str
@@ -659,18 +734,25 @@ class SnapshotFormat(ABC):
 
     @abstractmethod
     def write(self, source: SnapshotSource, path: Path) -> None:
-        """Create and fsync the file `path`. If this method raises, the snapshot fails."""
+        """Create and fsync the file `path`. An exception fails only this snapshot.
+
+        `path` is a temporary name, and the only file that zkd keeps.
+        """
 
     @abstractmethod
     def verify(self, path: Path) -> int:
-        """Read the whole file and return its zxid.
+        """Read the whole file and return its zxid. Called after `write` and before `read`.
 
         Raise ValueError with the problem and its location if the file is damaged.
         """
 
     @abstractmethod
     def read(self, path: Path) -> SnapshotSource:
-        """Open a file for a restore. Raise ValueError if it is not a snapshot in this format."""
+        """Open a file. Raise ValueError if it is not a snapshot in this format.
+
+        Runs in `zkd restore`, `export`, `du`, `subtree export`, `snapshot dump` and
+        `snapshot compare`. An exception aborts a restore without changes.
+        """
 
 
 # --- metrics --------------------------------------------------------------------------------
@@ -753,17 +835,27 @@ ReadMetrics = Callable[[], Sequence[MetricFamily]]
 
 
 class MetricsExporter(ABC):
-    """An exporter of the server's metrics. Runs in the admin process and may block."""
+    """An exporter of the server's metrics. Runs in its own thread of the admin process.
+
+    In the hook's `config`, the key `zkd.plugins.api.INSTANCE` identifies the server, and
+    `zkd.plugins.api.SERVER_ID` holds its ID in an ensemble. If a reload changes whether logins or
+    roles are required, the server stops the exporters and calls the hook again.
+    """
 
     name: str
 
     @abstractmethod
     def start(self, read_metrics: ReadMetrics) -> None:
-        """Start exporting. `read_metrics` can be called from any thread until `stop`."""
+        """Start exporting. May block.
+
+        `read_metrics()` returns all metrics as `MetricFamily` values, and can be called from any
+        thread until `stop`. It raises TimeoutError if the server is stalled. If `start` raises an
+        exception, it is retried with a delay that doubles from 1 s to 60 s.
+        """
 
     @abstractmethod
     def stop(self) -> None:
-        """Stop exporting and release all resources. Also called if `start` raised an exception."""
+        """Stop exporting and release all resources within 2 s. Also called if `start` failed."""
 
 
 class PushingExporter(MetricsExporter):
@@ -819,13 +911,20 @@ class Span:
 
 
 class TraceExporter(ABC):
-    """An exporter of request traces. Runs in a thread of the admin process and may block."""
+    """An exporter of request traces. Runs in a thread of the admin process and may block.
+
+    The module is imported at the start, or at the first traced request if a reload turns tracing
+    on. That import may take 5 minutes.
+    """
 
     name: str
 
     @abstractmethod
     def export(self, spans: Sequence[Span]) -> None:
-        """Send a batch of spans. After an exception, the spans are dropped and counted."""
+        """Send the spans of up to 250 requests. A request's span precedes its child spans.
+
+        After an exception, the spans are dropped and counted. Only the first failure is logged.
+        """
 
 
 # --- audit ----------------------------------------------------------------------------------
@@ -874,10 +973,13 @@ class AuditEvent:
 
 
 class AuditSink(ABC):
-    """A destination for audit events. Runs in its own thread in each front-end.
+    """A destination for audit events. Runs in its own thread in each front-end and in admin.
 
     Writes wait for a sink that is slow, but not for one that has stored nothing for 2 s. The queue
-    of such a sink is bounded, and events that do not fit are dropped, counted and logged.
+    of such a sink is bounded, and events that do not fit are dropped, counted and logged. The
+    queue takes 1/64 of `memory.budget`, at most 64 MiB, and an event takes about 350 bytes. Reads
+    and failed logins may fill only half of it. A stopping server writes its queues for up to 3 s,
+    and logs the number of events that are left.
     """
 
     name: str
@@ -887,11 +989,13 @@ class AuditSink(ABC):
         """Store one event. An exception is logged and counted, and this sink loses the event."""
 
     def write_many(self, events: Sequence[AuditEvent]) -> None:
-        """Store several events in their order. Override this method if one call for all is cheaper;
-        otherwise it gets one event at a time. After an exception, all of them count as lost."""
+        """Store up to 64 events in their order. After an exception, all of them count as lost.
+
+        Override this method if one call for all is cheaper than a call of `write` for each.
+        """
         for event in events:
             self.write(event)
 
     def close(self) -> None:
-        """Release resources. Called when the process stops."""
+        """Release resources within 2 s. Called when the process stops."""
         return None

@@ -22,7 +22,6 @@ BEFORE = {
     "tls": f"{NO_SERVER}; id zkd || useradd --system zkd",
     "diagnosis": "true",
     "performance": SERVER,
-    "tenants": SERVER,
     "limits": f"{SERVER}zkd shell create /app x\n",
     "backup": f"""
 mkdir -p /srv/backup

@@ -127,8 +127,10 @@ class AdminSettings:
         "admin.weak.schemes",
         NAMES,
         None,
-        "Schemes of the Authorization header that do not prove an identity. Their users get access "
-        "only through an ACL entry that lists them, not through world:anyone.",
+        "Schemes of the Authorization header that do not prove an identity. Their users get "
+        "access only through an ACL entry that lists them, not through world:anyone. The value "
+        "none trusts every login. On a server that requires SASL, ip,digest is weaker than the "
+        "default, because it admits callers who have only a certificate.",
         default_text="the schemes that the client port does not accept, plus ip,digest with "
         "admin.reading.auth",
         reloadable=True,
@@ -243,8 +245,9 @@ class AdminSettings:
         WORDS,
         (),
         "Common names of the certificates that may see the names of znodes, users and tenants on "
-        "the metrics port. Needed if clients must authenticate and that port trusts a CA that also "
-        "signs client certificates.",
+        "the metrics port. Needed if clients must authenticate and that port trusts a CA that "
+        "also signs client certificates. If it is not set, every trusted certificate sees the "
+        "names if the two ports share no CA, and none does otherwise.",
         default_text="",
     )
     metrics_counter_names: str = own(

@@ -120,7 +120,8 @@ class LimitSettings:
         "largeRequestMaxBytes",
         BYTES,
         100 * MIB,
-        "Maximum total size of outstanding large requests in each front-end.",
+        "Maximum total size of outstanding large requests in each front-end. A request beyond it "
+        "closes its connection.",
         minimum=1,
         reloadable=True,
         below=100 * MIB,

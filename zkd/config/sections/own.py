@@ -158,7 +158,8 @@ class OwnSettings:
         kinds.BOOL,
         True,
         "Answer other members' questions about this server's clients, load, events and problems, "
-        "for their consoles and commands.",
+        "for their consoles and commands. Unless the election port requires mutual TLS or SASL, "
+        "anyone who reaches it can ask too.",
     )
     log_retain: int = own(
         "log.retain",
@@ -293,7 +294,10 @@ class OwnSettings:
         "acl.limit.entries",
         kinds.INT,
         1000,
-        "Maximum number of entries in an ACL set by a client; 0 means no limit.",
+        "Maximum number of entries in an ACL set by a client; 0 means no limit. It applies before "
+        "and after auth: is expanded. The distinct ACLs of over ten entries in one multi may "
+        "total ten times as many. Stored ACLs remain valid, but zkd subtree import is limited. An "
+        "Apache ZooKeeper leader has no limit.",
         minimum=0,
         reloadable=True,
     )
@@ -301,7 +305,8 @@ class OwnSettings:
         "acl.limit.bytes",
         kinds.BYTES,
         128 * 1024,
-        "Maximum size of an ACL set by a client; 0 means no limit.",
+        "Maximum size of an ACL set by a client; 0 means no limit. An entry takes 12 bytes plus "
+        "its scheme and ID.",
         minimum=0,
         reloadable=True,
     )
@@ -309,7 +314,9 @@ class OwnSettings:
         "acl.default.*",
         kinds.TEXT,
         "Defines a default ACL. At and below acl.default.NAME.path, acl.default.NAME.acl replaces "
-        "the open ACL in creates and in setACL.",
+        "the open ACL in creates and in setACL. It does not affect /zookeeper or restores, and it "
+        "counts toward jute.maxbuffer. With auth::cdrwa, a client without a login gets "
+        "InvalidACL.",
         own=True,
         reloadable=True,
     )
@@ -317,7 +324,9 @@ class OwnSettings:
         "acl.trial",
         kinds.WORDS,
         (),
-        "Record the clients that the ACLs in these files of zkd apply would refuse.",
+        "Record the clients that the ACLs in these files of zkd apply would refuse. If several "
+        "files manage a znode, the last one counts. Descendants are not checked in ClickHouse's "
+        "recursive removals and filtered listings.",
         reloadable=True,
     )
     address_connections_rate: float = own(
@@ -529,7 +538,8 @@ class TenantSettings:
         kinds.TEXT,
         "Defines a tenant. tenant.NAME.paths and tenant.NAME.identities select its subtrees and "
         "clients. tenant.NAME.requests (per second), .znodes, .bytes, .metadata and .watches set "
-        "its limits.",
+        "its limits. NAME may contain letters, digits, - and _. An unset or zero limit only "
+        "measures usage.",
         own=True,
         reloadable=True,
     )

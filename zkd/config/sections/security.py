@@ -82,7 +82,8 @@ class StoreSettings:
         "ciphersuites",
         WORDS,
         (),
-        "Accepted cipher suites, by their IANA names.",
+        "Accepted cipher suites, by their IANA names. A list without a TLS 1.3 suite disables TLS "
+        "1.3. Include a suite with forward secrecy, which zkd's commands need.",
         default_text="OpenSSL's suites with forward secrecy",
         note="The names are translated for OpenSSL. An unknown name is logged as a warning.",
     )
@@ -183,7 +184,8 @@ class SecuritySettings:
     x509_client_id: Mapping[str, str] = pattern(
         "ssl.x509.clientCertId*",
         TEXT,
-        "Take a client's identity from a subject alternative name in its certificate.",
+        "Take a client's identity from a subject alternative name in its certificate. The match "
+        "types are 1 (email), 2 (DNS), 6 (URI) and 7 (IP).",
         default_text="none: the subject is used",
         note="The suffixes are Type (set it to SAN), SanMatchType, SanMatchRegex, SanExtractRegex "
         "and SanExtractMatcherGroupIndex.",
@@ -250,7 +252,8 @@ class SecuritySettings:
         "DigestAuthenticationProvider.digestAlg",
         TEXT,
         "SHA1",
-        "Hash algorithm of the digest scheme.",
+        "Hash algorithm of the digest scheme. Others include SHA-256, SHA-512 and SHA3-256. "
+        "Changing it invalidates existing digest entries.",
     )
     x509_super_user: str = setting(
         "X509AuthenticationProvider.superUser", TEXT, "", "Subject of the superuser's certificate."
@@ -265,7 +268,7 @@ class SecuritySettings:
         "SASLAuthenticationProvider.superPassword",
         SECRET,
         "",
-        "DIGEST-MD5 password of the user named super.",
+        "DIGEST-MD5 password of the user named super. That user matches every sasl: entry.",
         secret=True,
     )
     let_any_sasl_user_do: str = setting(
@@ -333,14 +336,18 @@ class SecuritySettings:
         "security.auth_to_local",
         TEXT,
         "",
-        "Rules that map Kerberos principals to short names.",
+        "Rules that map Kerberos principals to short names. A principal that matches no rule "
+        "keeps its full name. The rules use Java's regular expressions, except for some rare "
+        "constructs.",
         default_text="DEFAULT",
     )
     login_config: Path | None = setting(
         "java.security.auth.login.config",
         OPTIONAL_PATH,
         None,
-        "JAAS file with the SASL credentials.",
+        "JAAS file with the SASL credentials. It must not be world-readable, and is reread when "
+        "it changes. ${NAME} expands to the value of that key. sasl.users and sasl.keytab take "
+        "precedence.",
         action=KeyAction.MAP,
         note="The sections Server, QuorumServer and QuorumLearner are read: the users from "
         "DigestLoginModule, and the keytab and principal from Krb5LoginModule.",

@@ -5,6 +5,10 @@ without an authority key identifier is therefore refused if a namesake of its CA
 store's `check_issued` function decides which CA fits. The ssl module cannot set that function, so
 this module calls the library. The function only rejects candidates: OpenSSL still verifies the
 chain that results.
+
+This does not work if Python is later than those in TESTED_PYTHONS, is a free-threaded or debug
+build, or is linked statically with OpenSSL. The certificates may then need that identifier, and
+`zkd tls check` warns. Revocation lists of such CAs always need it.
 """
 
 from __future__ import annotations

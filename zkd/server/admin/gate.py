@@ -10,6 +10,23 @@ The client port shows neither the past nor other clients, so `world:anyone` open
 client can also rewrite an open ACL, so no present ACL replaces a role for them on an open server.
 whole_tree.py has the further check of the needs that concern every znode.
 (`Commands.handleAuthorization`; CVE-2025-58457 was that nobody looked)
+
+A server is restricted if clients must authenticate or `admin.reading.auth` is set, and open
+otherwise. Without a role, the routes need the following:
+
+- Health checks, the console's files, the lists of routes and the sign-in need nothing.
+- The commands that show only states, such as `monitor`, need a login and READ on the root only with
+  `admin.reading.auth`.
+- Other commands and views, including resets, need a login and READ on the root on a restricted
+  server, and nothing on an open one.
+- Connections, watches, sessions and the configuration file are closed on an open server. A
+  restricted server requires a login and READ on the root, whose ACL must name a `digest` login.
+- Reading znodes follows their ACLs, and needs a login on a restricted server. Writing always needs
+  a login.
+
+A path is visible to a caller who could find it by listing children, from the root or from a subtree
+that is granted to the caller. The path of a deleted znode is hidden if its parent may have been
+unreadable earlier. `dump` also requires READ on each ephemeral znode.
 """
 
 from __future__ import annotations

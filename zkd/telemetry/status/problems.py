@@ -88,7 +88,7 @@ _PAGES: Final = {
     "port_unreachable": "ensembles.md",
     "name_lost": "ensembles.md",
     "sequence_ceiling": "metrics.md",
-    "tenant_near_limit": "tenants.md",
+    "tenant_near_limit": "limits.md",
     "quota_near_limit": "limits.md",
 }
 """The manual's page for problems that have no runbook."""

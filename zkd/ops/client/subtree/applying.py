@@ -1,4 +1,10 @@
-"""Makes a tree match the file of `zkd apply`. It deletes no znode."""
+"""Makes a tree match the file of `zkd apply`. It deletes no znode.
+
+Applications can keep running: a znode that disappears meanwhile is skipped. To an explicit open
+ACL, the entry `world:anyone:r` is added so that no default ACL replaces it, unless the server's
+configuration shows that there are none. A plan groups the znodes of a `subtree_acl` by their old
+ACL. After 20 such ACLs, one change without `old` counts the rest.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,14 @@
 """Installs on this machine the member that a directory from `zkd ensemble create` describes.
 
 Each step first looks at what is there, so an installation can be repeated after any failure.
+
+- It stops the package's standalone server, and moves the previous server's data aside.
+- It copies the files, and keeps replaced ones as NAME.old.1. Only root can read the operator's
+  password. Nothing changes if a certificate is invalid, or a login plugin is missing or wrong.
+- It starts the service, or else a background process that logs to dataDir/zkd.log.
+- Once the ensemble serves, it creates /NAME for each user, and lets only the operator change /,
+  /zookeeper, /zookeeper/config and /zookeeper/quota. Custom ACLs are kept. After `--start no`, the
+  command must be repeated for this step.
 """
 
 from __future__ import annotations

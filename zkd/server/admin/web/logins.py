@@ -3,6 +3,12 @@
 A login that outlasts a request, in a cookie or in an open stream, is checked again while it is
 used. `zkd/server/admin/gate.py` decides what the identities allow. No login has a timer.
 docs/development/access.md, "The admin port", has the rules.
+
+A sign-in ends at once on sign-out or when this process restarts. A sign-in or a stream ends at its
+next use if the SASL user was removed or changed, or if the cookie is older than the current
+`console.login.timeout`. If a plugin without rechecks no longer accepts the credentials, as with a
+one-time password, it ends within 2 minutes. If the plugin does not answer, only the current request
+fails. If the identities change, a sign-in continues with the new ones, but a stream ends.
 """
 
 from __future__ import annotations

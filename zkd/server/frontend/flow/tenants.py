@@ -4,6 +4,12 @@ A request or watch is charged to the first tenant that matches: by the client's 
 by the path, or by an unverified identity. A client that exceeds the tenant's rate waits in the
 tenant's queue, and its requests collect in its `Backlog`. The front-ends periodically exchange each
 tenant's usage, so that the limits hold for the whole server.
+
+Among identities, a login precedes an address, an earlier login a later one, and a smaller network a
+larger one. Paths include the chroot, and a recursive watch has the path on which it was set. Pings,
+logins, session closes and the console's changes are not charged. A multi is never split; the
+following requests wait longer instead. A tenant's connections are served round-robin, each in its
+own order. Pings are answered until 1 MB of requests is waiting. Latency metrics exclude the wait.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Near the bound, the clients that hold the most get no further watches. They are the largest
 connections of the largest addresses, so a client gains nothing by opening more connections. If the
 other clients then reach the bound, the largest connection is closed. Its session continues.
+
+A watch counts as 200 bytes plus its path. A recursive watch counts 280 bytes more, and a persistent
+watch as two recursive ones.
 """
 
 from __future__ import annotations
