@@ -395,7 +395,7 @@ groups:
         annotations:
           summary: "a certificate of {{ $labels.instance }} expires within two weeks"
           action: "zkd tls check shows the file; replace the certificate (zkd tls renew); no restart is needed"
-          runbook: docs/tls.md#certificate-expiry
+          runbook: docs/tls.md#certificate-rotation
       - alert: ZkdRevocationList
         expr: zkd_problem{code="revocation", own="true"} > 0 or increase(zkd_revocation_list_misses_total[10m]) > 0
         labels: {severity: warning}

@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 TERMS = {
     "backup": "backup",
     "disaster recovery": "restore",
-    "add a member": "members",
+    "add a member": "ensembles",
     "certificate rotation": "tls",
     "too many connections": "limits",
     "session expired": "runbooks/session-expiry",
@@ -39,7 +39,7 @@ TERMS = {
     "rolling upgrade": "operations",
     "failed node": "runbooks/machine-replaced",
     "migrating from zookeeper": "migration",
-    "changing IP": "members",
+    "changing IP": "ensembles",
 }
 
 

@@ -1,4 +1,4 @@
-"""BookKeeper with three bookies and auto-recovery: docs/applications/bookkeeper.md."""
+"""BookKeeper with three bookies and auto-recovery: docs/applications.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Helix with two controllers and three participants: docs/applications/helix.md."""
+"""Helix with two controllers and three participants: docs/applications.md."""
 
 from __future__ import annotations
 

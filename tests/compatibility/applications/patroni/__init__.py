@@ -1,4 +1,4 @@
-"""Patroni with three PostgreSQL servers: docs/applications/patroni.md."""
+"""Patroni with three PostgreSQL servers: docs/applications.md."""
 
 from __future__ import annotations
 
