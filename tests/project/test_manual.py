@@ -140,3 +140,25 @@ def test_only_a_marked_block_may_differ_and_only_in_its_values(tmp_path, languag
     page.write_text(f"# Page\n\n```{language}\n$ zkd history /app\n{SHOWN}\n```\n")
     (step,) = steps(page)
     assert step.fits(0, output) == fits
+
+
+# ---- The manual stays short
+
+WORDS_MAX = {"users": 48_000, "developers": 46_000}
+GENERATED = (
+    r"(?s)<!-- (\w+): begin -->.*?<!-- \1: end -->|<!-- (?!end )[a-z -]+ -->\n.*?<!-- end -->"
+)
+LOG_EVENT = r"(?m)^\| `[a-z_]+\.[a-z_.]+`.*$"
+
+
+def test_a_new_topic_takes_its_words_from_another() -> None:
+    """For users, generated reference and the table of log events do not count."""
+    words = dict.fromkeys(WORDS_MAX, 0)
+    for page in ROOT.glob("docs/**/*.md"):
+        text = page.read_text()
+        if page.parent.name == "development":
+            words["developers"] += len(text.split())
+        else:
+            text = re.sub(LOG_EVENT, "", text) if page.name == "logs.md" else text
+            words["users"] += len(re.sub(GENERATED, "", text).split())
+    assert all(words[readers] <= limit for readers, limit in WORDS_MAX.items()), words
