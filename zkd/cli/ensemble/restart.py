@@ -31,7 +31,8 @@ _one_at_a_time = options.together(
     options.server(options.ANSWER_S),
     click.option(
         "--run", metavar="COMMAND",
-        help="Command that restarts a server; {host} and {id} are substituted. [default: "
+        help="Command that restarts a server; {host} and {id} are substituted. A member that "
+        "merely does not answer is not taken as restarted. [default: "
         f"{BY_SSH}; without ssh for this host]",
     ),
     click.option(

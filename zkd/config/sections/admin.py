@@ -305,7 +305,9 @@ class AdminSettings:
         "audit.sinks",
         NAMES,
         (),
-        "Names of the plugins that write the audit log, such as log,json.",
+        "Names of the plugins that write the audit log, such as log,json. plugin.audit.log.file "
+        "and plugin.audit.json.file name the files, and plugin.audit.syslog.tag replaces the tag "
+        "zkd-audit. On a small volume, the files rotate earlier.",
         default_text="the sink selected by audit.impl.class",
     )
     audit_denied: bool = own(

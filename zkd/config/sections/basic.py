@@ -314,7 +314,8 @@ class BehaviorSettings:
         kinds.BOOL,
         False,
         "Keep new sessions local to the client's server, so that creating them needs no "
-        "transaction.",
+        "transaction. Such a session owns no ephemeral znodes, and ends when its server restarts "
+        "or its client moves.",
     )
     local_sessions_upgrading_enabled: bool = setting(
         "localSessionsUpgradingEnabled",

@@ -29,7 +29,7 @@ MEND_OLD_TREE = (
 )
 MEND_WAL = (
     "run `cp DATADIR/tree-N.db ALONE.db`, then `zkd restore ALONE.db --keep-log`; if that is "
-    "refused, restore a snapshot (docs/backup.md)"
+    "refused, restore a snapshot (docs/repair.md)"
 )
 MEND_MEMBER = (
     "If the other members are serving, `zkd init --empty CONFIG` lets this member sync from them"
