@@ -71,10 +71,12 @@ def test_a_member_that_can_never_join_says_why_everywhere(run_zkd: RunZkd) -> No
 
         def in_console() -> list[tuple[int, str]]:
             problems = [one for one in overview(console)["problems"] if "maxbuffer" in one["text"]]
-            return [(one["member"], one["reason_code"]) for one in problems]
+            return [(one["member"], one["reason_code"] or one["code"]) for one in problems]
 
         # The console's report can be from the first attempts, when the value came as a proposal.
-        until(lambda: in_console() == [(1, "snapshot_failed")], why=in_console)
+        until(
+            lambda: in_console() == [(1, "snapshot_failed"), (1, "settings_differ")], why=in_console
+        )
 
 
 def test_a_quorum_port_that_is_taken_or_wrong_is_named(run_zkd: RunZkd) -> None:

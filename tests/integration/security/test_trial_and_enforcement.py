@@ -152,7 +152,8 @@ def test_the_trial_of_logins_names_those_whom_enforcement_refuses(
     since = ["--since", datetime.now(UTC).isoformat(), "-s", ensemble.servers[1].config]
     assert (waiting.call(*READ)[0], cron(6), digest()) == (0, 0, 0)
     lately = run_zkd("sessions", "--callers", "--refused", "--json", *since)[1]
-    assert json.loads(lately)["callers"] == []  # they were seen since, but refused only before
+    known = json.JSONDecoder().raw_decode(lately)[0]  # warnings follow
+    assert known["callers"] == []  # they were seen since, but refused only before
     assert (application.client_id, states, application.state) == (session, [], KazooState.CONNECTED)
     assert application.exists(f"/locks/shop/{lock.node}")
     for server in ensemble.servers.values():

@@ -9,7 +9,8 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.base.bus.messages import SightingsMessage, decode, encode
+from zkd.base.bus.messages import SightingsMessage, decode
+from zkd.base.bus.sockets import QueueOutbox
 from zkd.config import load
 from zkd.server.admin.known_callers import KnownCallers
 from zkd.server.frontend.reporting.sightings import LEFT_MAX, LOGINS_MAX, TEXT_CHARS
@@ -23,11 +24,13 @@ class Member:
         self.front, self.sightings = front, front.frontend.reporters.sightings
         self.table = KnownCallers(load(None, {"dataDir": str(folder / "admin")}), Mock())
         self.messages = 0
-        front.frontend.reporters.callers.admin = self
+        context = Mock()  # compiled code accepts only a real outbox, so its socket is replaced
+        context.socket.return_value.send = self.receive
+        front.frontend.reporters.callers.admin = QueueOutbox(context, folder, "admin", 1)
 
-    def send(self, message: SightingsMessage) -> None:
+    def receive(self, frame: bytes, _flags: int) -> None:
         self.messages += 1
-        self.table.take(decode(encode(message)))
+        self.table.take(decode(frame))
 
     def client(self, *users: str, address: str = "10.0.0.1") -> Client:
         client = self.front.client(address)
