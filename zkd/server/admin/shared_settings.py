@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
-from zkd.base.sasl.logins import SaslLogins
 from zkd.config import Config
 from zkd.config.derived import serves_tls
 from zkd.config.fingerprints import Fingerprints, fingerprint, of_config
 from zkd.config.keys import SHARED
 from zkd.plugins.states import rows_in
 from zkd.telemetry.status.problems import Symptoms
+
+if TYPE_CHECKING:
+    from zkd.base.sasl.logins import SaslLogins
 
 
 class SharedSettings:
@@ -24,6 +27,10 @@ class SharedSettings:
     @cached_property
     def _logins(self) -> dict[str, SaslLogins]:
         config = self._config
+        if not (config.sasl_users or config.login_config):
+            return {}
+        from zkd.base.sasl.logins import SaslLogins  # only servers with users load PyYAML
+
         contexts = {
             "clients": config.sasl_server_config,
             "servers": config.quorum_auth_server_sasl_login_context,
