@@ -14,7 +14,7 @@ import socket
 import ssl
 import struct
 import traceback
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -288,6 +288,9 @@ async def _dial_place(
     raise OSError(reason)
 
 
+_Opened = tuple[asyncio.Transport, asyncio.Protocol]
+
+
 async def adopt(
     loop: asyncio.AbstractEventLoop,
     protocol: asyncio.Protocol,
@@ -304,23 +307,26 @@ async def adopt(
     server = None if host is not None else await _server_tls(loop, sock, security)
     gate = Gate(protocol, security.allows) if server and security.allows else None
     name = security.names.of(host or "")
+    opening: Awaitable[_Opened]
     try:
         if host is None:
-            transport, _ = await loop.connect_accepted_socket(
+            context = server
+            opening = loop.connect_accepted_socket(
                 lambda: gate or protocol,
                 sock,
                 ssl=server,
                 ssl_handshake_timeout=timeout_s if server else None,
             )
         else:
-            client = security.client_tls() if security.client_tls else None
-            transport, _ = await loop.create_connection(
+            context = client = security.client_tls() if security.client_tls else None
+            opening = loop.create_connection(
                 lambda: protocol,
                 sock=sock,
                 ssl=client,
                 server_hostname=name if client else None,
                 ssl_handshake_timeout=timeout_s if client else None,
             )
+        transport, _ = await (opening if context else _finished(opening))
     except BaseException as error:
         if host is not None:
             security.names.note_failure(host, name, error)
@@ -335,6 +341,21 @@ async def adopt(
         sock.detach()  # the connection ended before uvloop took the object, as above
     if gate is not None:
         await gate.decide(timeout_s, explain=explain)
+
+
+async def _finished(opening: Awaitable[_Opened]) -> _Opened:
+    """Await the opening of a plain connection. If the caller is canceled, finish it and abort it.
+
+    uvloop closes a canceled transport without `connection_lost`, even after `connection_made`. The
+    protocol's owner would then wait forever. A plain connection opens without waiting for the peer.
+    """
+    task = asyncio.ensure_future(opening)
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with suppress(OSError):
+            (await task)[0].abort()
+        raise
 
 
 async def _server_tls(

@@ -15,7 +15,7 @@ from unittest import mock
 import pytest
 import uvloop
 from election_ports import Group, Password
-from net_support import LOCAL, Events, OnLoop, Pair, until
+from net_support import LOCAL, LOOPS, Events, OnLoop, Pair, run, until
 
 from tests.harness.certificates import Authority
 from zkd.server.peer.wire import sockets
@@ -238,3 +238,35 @@ def test_an_emulator_without_tcp_figures_reports_neither_silence_nor_an_answer()
     transport = mock.Mock(is_closing=lambda: False, get_extra_info=lambda _: sock)
     assert unanswered_ms(transport) == 0
     assert not uvloop.run(acknowledges(transport, 30))
+
+
+@pytest.mark.parametrize("kind", list(LOOPS))
+@pytest.mark.parametrize("host", [None, "127.0.0.1"])
+@pytest.mark.parametrize("iterations", range(1, 7))
+def test_a_protocol_learns_of_the_end_of_a_canceled_connection(kind, host, iterations) -> None:
+    """A port that is closing waits for that. The cancellation comes at each step in turn."""
+    calls, transports = [], []
+
+    class Recording(asyncio.Protocol):
+        def connection_made(self, transport) -> None:
+            calls.append("made")
+            transports.append(transport)
+
+        def connection_lost(self, _error) -> None:
+            calls.append("lost")
+
+    async def work() -> None:
+        loop = asyncio.get_running_loop()
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            sock = socket.create_connection(listener.getsockname())
+            sock.setblocking(False)
+            task = loop.create_task(sockets.adopt(loop, Recording(), sock, sockets.PLAIN, host))
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+            if not task.cancelled():
+                transports[0].abort()
+            await until(lambda: calls == ["made", "lost"])
+
+    run(kind, work())
