@@ -10,7 +10,7 @@ from zkd.base.bus.open_queries import ANSWER_LIMIT_S
 from zkd.base.bus.queries import Statistics
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.gate import Denied, Need
-from zkd.server.admin.web import commands, openapi
+from zkd.server.admin.web import commands
 from zkd.server.admin.web.commands import COMMANDS, AdminCommand
 from zkd.server.admin.web.fields import CommandFailed, CommandInput
 from zkd.server.admin.web.handlers import Handler
@@ -112,6 +112,8 @@ class ReadyHandler(Handler):
 
 class DescriptionHandler(Handler):
     def get(self) -> None:
+        from zkd.server.admin.web import openapi  # few servers are ever asked for it
+
         url, with_console = self.site.config.admin_command_url, self.site.config.console_enabled
         self.reply(200, openapi.description(url, with_console=with_console))
 
