@@ -24,6 +24,12 @@ def required_schemes(config: Config) -> frozenset[str]:
     return frozenset(config.enforce_auth_schemes if config.enforce_auth_enabled else ())
 
 
+def jaas_sections(config: Config) -> dict[str, str]:
+    """For each group of a users file, the section of the JAAS file that has the same users."""
+    servers = config.quorum_auth_server_sasl_login_context
+    return {"clients": config.sasl_server_config, "servers": servers}
+
+
 def check_schemes(config: Config, available: Sequence[str]) -> None:
     """Raise OperatorError if a scheme that is required or on trial is not among `available`."""
     for key, wanted in (

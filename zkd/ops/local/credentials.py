@@ -11,6 +11,7 @@ from zkd.base.sasl import digest
 from zkd.base.sasl.logins import SaslLogins
 from zkd.config import Config
 from zkd.config.fingerprints import fingerprint
+from zkd.config.logins import jaas_sections
 from zkd.config.tls.contexts import sets_of
 from zkd.config.tls.examine import anchors, certificates, is_issued_by
 from zkd.config.tls.stores import key_store, read_identity
@@ -61,6 +62,4 @@ def seal(config: Config, keys: digest.Keys) -> str:
 
 
 def _users(config: Config, group: str) -> Mapping[str, digest.Keys]:
-    for_servers = config.quorum_auth_server_sasl_login_context
-    context = config.sasl_server_config if group == "clients" else for_servers
-    return SaslLogins(config.raw, group, context).get().users
+    return SaslLogins(config.raw, group, jaas_sections(config)[group]).get().users

@@ -11,6 +11,7 @@ from zkd.config import Config
 from zkd.config.derived import serves_tls
 from zkd.config.fingerprints import Fingerprints, fingerprint, of_config
 from zkd.config.keys import SHARED
+from zkd.config.logins import jaas_sections
 from zkd.plugins.states import rows_in
 from zkd.telemetry.status.problems import Symptoms
 
@@ -31,11 +32,8 @@ class SharedSettings:
             return {}
         from zkd.base.sasl.logins import SaslLogins  # only servers with users load PyYAML
 
-        contexts = {
-            "clients": config.sasl_server_config,
-            "servers": config.quorum_auth_server_sasl_login_context,
-        }
-        return {group: SaslLogins(config.raw, group, name) for group, name in contexts.items()}
+        sections = jaas_sections(config).items()
+        return {group: SaslLogins(config.raw, group, section) for group, section in sections}
 
     def read(self, seen: Symptoms) -> Fingerprints:
         """Return the fingerprints of the settings in force. `seen` has the plugins' states."""
@@ -61,7 +59,8 @@ class SharedSettings:
 
 
 def _trusted_cas(config: Config) -> dict[str, dict[str, str]]:
-    """Only CAs count, because a store that lists the other members may leave out this member."""
+    """Return a fingerprint of the CAs in each shared trust store. Other certificates do not count,
+    because a store that lists the other members may leave out this member."""
     from zkd.config.tls import contexts, coverage, examine  # only TLS needs cryptography
 
     found = {}
