@@ -310,7 +310,7 @@ class AuthProvider(ABC):
     """Whether the HTTP header `Authorization: Bearer TOKEN` is a login of this scheme."""
 
     sign_in_label: str = ""
-    """The text of the console's button for a sign-in by redirect, or "" if there is none."""
+    """The text of the console's button for a sign-in by redirect; "" for no button."""
 
     @abstractmethod
     def authenticate(

@@ -56,7 +56,7 @@ def put_before(chosen: list[Step], start: str, *added: Step) -> None:
 
 
 def reports(name: str, sessions: int) -> Step:
-    """The application has had so many sessions, holds its lock, and has lost no write."""
+    """Check that the application has had `sessions` sessions, holds its lock, and lost no write."""
     wanted = f'{{"sessions": {sessions}, "tokens_grow": true, "holds": true, "lost": 0, ...'
     return check(f"report {name}", wanted)
 

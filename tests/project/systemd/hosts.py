@@ -1,8 +1,8 @@
 """Six hosts for `pages.follow_here`, so that a page's commands are typed without any change.
 
 The page's shell is on zk4. Each other host has a network namespace, and its own /etc/zkd,
-/var/lib/zkd, /var/tmp and /dev/shm. The shell sees those of zkN below /srv/zkN. `ssh` and `scp`
-work from zk4.
+/var/lib/zkd, /var/tmp and /dev/shm. The shell sees zkN's directories below /srv/zkN. `ssh` and
+`scp` work from zk4.
 
 `cut_off N...` leaves these hosts connected only to each other.
 `power_off N...` kills the server of a host, whose packets then vanish without an error.
