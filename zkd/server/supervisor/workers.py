@@ -178,20 +178,32 @@ def main_of(kind: str) -> Callable[[Child], None]:
 def preload() -> None:
     """Import the children's common modules before the fork. They must start no thread on import."""
     import asyncio
+    import email.message
     import email.parser  # reads the plugins' metadata
 
     import zkd.base.bus.bus
+    import zkd.base.bus.open_queries
     import zkd.base.bus.queries
     import zkd.base.bus.sockets
+    import zkd.base.jute.messages
+    import zkd.ops.archive.retention
+    import zkd.ops.local.replaying
     import zkd.plugins.auth
     import zkd.plugins.support
     import zkd.storage.repair.recovery
+    import zkd.storage.snapshots.retention
+    import zkd.storage.space.giving_up
     import zkd.storage.treefile.reader
     import zkd.storage.treefile.writer
     import zkd.storage.txnlog.log
+    import zkd.telemetry.audit.sinks
+    import zkd.telemetry.metrics.cost
     import zkd.telemetry.metrics.loop_stalls
     import zkd.telemetry.metrics.moments
+    import zkd.telemetry.status.caller_table
+    import zkd.telemetry.status.connections
     import zkd.telemetry.status.four_letter_words
+    import zkd.telemetry.traces
     import zkd.tree.prepare
     import zkd.tree.watches
     import zkd.zab.sessions.tracker
