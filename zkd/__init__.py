@@ -4,7 +4,7 @@ import os
 import sys
 from importlib import machinery
 
-__version__ = "1.3.0"
+__version__ = "1.4.0"
 
 COMPILED = os.access(f"{__path__[0]}__mypyc{machinery.EXTENSION_SUFFIXES[0]}", os.F_OK)
 """Whether this process uses the compiled modules. hatch_build.py puts their library there last."""

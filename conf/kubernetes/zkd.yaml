@@ -120,7 +120,7 @@ spec:
       initContainers:
         - name: volume
           command: [python3, -u, /scripts/volume.py]
-          image: "localhost/zkd:1.3.0"
+          image: "localhost/zkd:1.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -164,7 +164,7 @@ spec:
           # Pod 0 is server 1.
           command: [python3, -u, /scripts/start.py]
           args: [zkd, container, run, --id-from-hostname]
-          image: "localhost/zkd:1.3.0"
+          image: "localhost/zkd:1.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
