@@ -44,7 +44,7 @@ def tls() -> None:
     "clients",
     multiple=True,
     metavar="NAME",
-    help="Issue a client certificate; may be repeated.",
+    help="Issue a client certificate with the subject CN=NAME; may be repeated.",
 )
 @options.days(type=click.IntRange(min=1), default=DAYS)
 @options.as_json()
@@ -134,6 +134,9 @@ def withdraw(trust_store: Path, ca_file: Path, as_json: bool, **check: Any) -> N
 @options.as_json()
 def check(target: Target, hosts: tuple[str, ...], as_json: bool) -> None:
     """Check the key stores and trust stores named in a server's CONFIG.
+
+    The command checks dates, keys, names, chains and permissions. When run as root, it tests
+    whether the owner of dataDir, or else the service's user, can read each file.
 
     Exit status: 1 if there are errors.
     """
