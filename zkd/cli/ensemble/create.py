@@ -120,8 +120,9 @@ def _tell(directory: Path, written: Written, *, as_json: bool) -> None:
 @click.command()
 @click.argument("directory", type=click.Path(path_type=Path, file_okay=False, exists=True))
 @click.option("--start", type=click.Choice(["systemd", "background", "no"]),
-              help="How to start the server. [default: systemd for root on a host with systemd, "
-              "otherwise background]")  # fmt: skip
+              help="How to start the server. In the background, it logs to dataDir/zkd.log. After "
+              "`no`, repeat the command once the ensemble serves, to set the ACLs. "
+              "[default: systemd for root on a host with systemd, otherwise background]")  # fmt: skip
 @options.empty("Move another server's data aside. `zkd restore --undo` restores it.")
 @click.option("--replace-settings", is_flag=True,
               help="Replace the settings of the installed zoo.cfg with those in DIRECTORY, and "
