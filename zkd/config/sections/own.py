@@ -133,7 +133,7 @@ class OwnSettings:
         "region.*",
         kinds.SERVER_NUMBERS,
         "IDs of the servers in a region, as in region.east=4,5,6. The observers of a region share "
-        "one replication stream.",
+        "one replication stream. The line may list servers that you will add later.",
         own=True,
     )
     quorum_compression: bool = own(
