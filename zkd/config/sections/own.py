@@ -510,8 +510,8 @@ class TraceSettings:
         "trace.rate",
         kinds.REAL,
         0.0,
-        "Maximum number of requests traced per second. If it is above 0, slow requests are traced "
-        "in addition.",
+        "Maximum number of requests traced per second, at most 1000. If it is above 0, slow writes "
+        "and slow long listings are traced in addition.",
         minimum=0,
         maximum=1000,
         reloadable=True,
