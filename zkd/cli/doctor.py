@@ -75,7 +75,8 @@ def all_(target: Target, as_json: bool) -> None:
     nothing. On a member's host, it also shows the problems that all other members report.
 
     Exit status: 0 if there are at most warnings, 1 if there are errors. Every critical problem is
-    an error, but a member that SERVER does not name causes only warnings.
+    an error. So are exposed files, differing trees, a refused reload, and refused connections or
+    requests. A member that SERVER does not name causes only warnings.
     """
     try:
         names, alone = servers_of(target), _ALONE

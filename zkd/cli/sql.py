@@ -43,7 +43,11 @@ QUERY_BYTES: Final = 1 << 20
     "The members whose clients `sessions` describes. [default: all; this with --json or --csv]"
 )
 @options.as_json("Print one JSON object per row.")
-@click.option("--csv", "as_csv", is_flag=True, help="Print CSV with a header row.")
+@click.option(
+    "--csv", "as_csv", is_flag=True,
+    help="Print CSV with a header row. NULL is empty, and bytes that are not UTF-8 appear as "
+    "x'ff00'.",
+)  # fmt: skip
 @click.option(
     "--verbatim",
     is_flag=True,
@@ -63,7 +67,8 @@ def sql(
 ) -> None:
     """Query the znodes, sessions and history of a running or stopped server with SQL.
 
-    QUERY is one SQLite SELECT statement. If it is omitted, it is read from standard input. Queries
+    QUERY is one SQLite SELECT statement. If it is omitted, it is read from standard input, up
+    to 1 MB. Queries
     are read-only. SERVER may also be a backup directory.
 
     \b

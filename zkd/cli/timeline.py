@@ -30,7 +30,11 @@ _MISDATED: Final = " (dated in the future: the clock was set back)"
 @click.option(
     "--kind", "kinds", multiple=True, metavar="KIND",
     type=click.Choice(sorted(set(KINDS.values())), case_sensitive=False),
-    help="Only events of this kind, such as election; may be repeated.",
+    help="Only events of this kind; may be repeated. The kinds are server and process (starts, "
+    "stops, crashes, hangs), election, member, lag, config (reconfigurations, reloads), expiry, "
+    "clients (connections shed, or refused for lack of files), stall, fsync and request (delays "
+    "above the thresholds for the log), disk, restore (over HTTP), and snapshot (transfers and "
+    "failures).",
 )  # fmt: skip
 @click.option(
     "--markdown", is_flag=True, help="Print a Markdown table, for example for a postmortem."
@@ -52,6 +56,9 @@ def timeline(
     A running member adds the events of the other members. For stopped members, specify the dataDir
     or support bundle of each. Events are listed oldest first, by each member's own clock. Times are
     in UTC.
+
+    Expiries and delays within 5 s of each other become one line with a count. While the disk is
+    full, a server holds new events in memory, and loses them if it is killed.
 
     \b
     zkd timeline --since 2h

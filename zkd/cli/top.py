@@ -44,7 +44,11 @@ ONCE_LINES: Final = 60
     "-i", "--interval", type=options.DURATION, default="1s", show_default=True,
     help="Refresh interval, from 200ms to 1h.",
 )  # fmt: skip
-@click.option("--once", is_flag=True, help="Print the statistics of one interval and exit.")
+@click.option(
+    "--once", is_flag=True,
+    help="Print the statistics of one interval and exit. This includes the paths read and written, "
+    "which a terminal of 80 by 24 omits.",
+)  # fmt: skip
 @options.members()
 @options.as_json("Print one JSON object and exit.")
 def top(target: Target, interval: float, once: bool, members: str | None, as_json: bool) -> None:
