@@ -32,9 +32,9 @@ _MISDATED: Final = " (dated in the future: the clock was set back)"
     type=click.Choice(sorted(set(KINDS.values())), case_sensitive=False),
     help="Only events of this kind; may be repeated. The kinds are server and process (starts, "
     "stops, crashes, hangs), election, member, lag, config (reconfigurations, reloads), expiry, "
-    "clients (connections shed, or refused for lack of files), stall, fsync and request (delays "
-    "above the thresholds for the log), disk, restore (over HTTP), and snapshot (transfers and "
-    "failures).",
+    "clients (connections shed, or refused for lack of file descriptors), stall, fsync and request "
+    "(delays above the thresholds for the log), disk, restore (over HTTP), and snapshot (transfers "
+    "and failures).",
 )  # fmt: skip
 @click.option(
     "--markdown", is_flag=True, help="Print a Markdown table, for example for a postmortem."

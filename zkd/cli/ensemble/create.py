@@ -122,7 +122,8 @@ def _tell(directory: Path, written: Written, *, as_json: bool) -> None:
 @click.option("--start", type=click.Choice(["systemd", "background", "no"]),
               help="How to start the server. In the background, it logs to dataDir/zkd.log. After "
               "`no`, repeat the command once the ensemble serves, to set the ACLs. "
-              "[default: systemd for root on a host with systemd, otherwise background]")  # fmt: skip
+              "[default: systemd for root on a host with systemd, "
+              "otherwise background]")  # fmt: skip
 @options.empty("Move another server's data aside. `zkd restore --undo` restores it.")
 @click.option("--replace-settings", is_flag=True,
               help="Replace the settings of the installed zoo.cfg with those in DIRECTORY, and "
