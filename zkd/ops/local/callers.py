@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from math import inf
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from zkd.base.units import hexadecimal
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.telemetry.logs.format import stamp
 from zkd.telemetry.status.caller_table import CallerRow, CallerTable
+
+FOUNDING_MS: Final = 60_000
+"""A table that began so soon after the first session belongs to a founder. Founders neither start
+at the same moment nor have exactly equal clocks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,8 +80,16 @@ def callers_by(ask: views.Ask, since_ms: int = 0) -> CallerList:
         table.add(CallerRow(*map(row.get, CallerRow._fields)) for row in answer["rows"])
     rows = [row for row in table.rows.values() if row.connected or row.last_seen_ms >= since_ms]
     rows.sort(key=lambda row: (not row.connected, 0 if row.connected else -row.last_seen_ms, row))
-    dropped_until_ms = max((answer["dropped_until_ms"] for answer in answers), default=0)
+    first_ms = min((row.first_seen_ms for row in table.rows.values() if row.session), default=inf)
+    dropped_until_ms = max((_gap_until_ms(answer, first_ms) for answer in answers), default=0)
     return CallerList(rows, replies, since_ms, dropped_until_ms)
+
+
+def _gap_until_ms(answer: Any, first_session_ms: float) -> int:
+    """Return the time up to which a member's table may lack callers. A member that began empty in
+    a used ensemble may have replaced one, whose table is lost."""
+    is_late = answer["began_ms"] > first_session_ms + FOUNDING_MS
+    return int(max(answer["dropped_until_ms"], answer["began_ms"] if is_late else 0))
 
 
 def caller_json(row: CallerRow) -> dict[str, Any]:

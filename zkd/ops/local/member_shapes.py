@@ -183,7 +183,12 @@ def _connections(asked: Mapping[str, Any]) -> Shape:
 SHAPES: Final[Mapping[str, Shape]] = {
     "authors": {"callers": [_CALLER], "applied": _long, "records": _flag},
     "callers": {"pages": [{"server": _long, "after": _long, "upto": _long, "callers": [_CALLER]}]},
-    "caller_table": {"dropped_until_ms": _time, "rows": [_CALLER_ROW], "trial": Added(_text)},
+    "caller_table": {
+        "began_ms": _time,
+        "dropped_until_ms": _time,
+        "rows": [_CALLER_ROW],
+        "trial": Added(_text),
+    },
     "backups": _BACKUPS,
     "contacts": {"time_ms": _time, "leaderless_since_ms": OrNull(_time)}
     | {name: [(_whole, _time)] for name in ("met", "lost", "followed")},

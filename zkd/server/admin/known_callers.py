@@ -32,6 +32,7 @@ class KnownCallers:
     def __init__(self, config: Config, log: Log) -> None:
         self._path = config.data_dir / FILE_NAME
         self._table = CallerTable(budget.CALLERS.of(config.memory_budget))
+        self._began_ms = int(time.time() * 1000)
         self._serials: dict[int, int] = {}
         """The number of the last report of each launch of a front-end."""
         self._lock = threading.Lock()
@@ -57,7 +58,11 @@ class KnownCallers:
             table = CallerTable(2 * self._table.bound, self._table.dropped_until_ms)
         table.add([*stored, *map(CallerRow._make, connected)])
         rows = [row._asdict() for row in table.rows.values()]
-        return {"dropped_until_ms": table.dropped_until_ms, "rows": rows}
+        return {
+            "began_ms": self._began_ms,
+            "dropped_until_ms": table.dropped_until_ms,
+            "rows": rows,
+        }
 
     def run(self) -> None:
         """Write the file after each change, with pauses. The thread sleeps otherwise."""
@@ -80,10 +85,11 @@ class KnownCallers:
         with suppress(OSError, *BAD_JSON), open_descriptor(self._path, flags) as descriptor:
             stored = json.loads(os.read(descriptor, budget.CALLERS.most))
         if not fault_of("caller_table", None, stored):
+            self._began_ms = stored["began_ms"]
             self._table.dropped_until_ms = stored["dropped_until_ms"]
             self._table.add(CallerRow(*map(row.get, CallerRow._fields)) for row in stored["rows"])
             return
         self._changed.set()
         if os.path.lexists(self._path.with_name(event_file.FILE_NAME)):  # the server ran before
             log.info("callers.unknown", file=str(self._path))
-            self._table.dropped_until_ms = int(time.time() * 1000)
+            self._table.dropped_until_ms = self._began_ms

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import time
 import tracemalloc
 from collections.abc import Callable, Iterable
 from itertools import batched
@@ -15,6 +16,8 @@ import pytest
 from zkd.base import budget
 from zkd.base.bus.messages import SightingsMessage
 from zkd.config import load
+from zkd.ops.local.callers import callers_by
+from zkd.ops.local.members import Replies
 from zkd.server.admin.known_callers import FILE_NAME, KnownCallers
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.status.caller_table import CallerRow, CallerTable
@@ -101,7 +104,9 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "empty": Path.touch,
     "binary": lambda path: path.write_bytes(b"\xff\x00\xfe"),
     "deep": lambda path: path.write_text("[" * 100_000),
-    "wrong row": lambda path: path.write_text('{"dropped_until_ms": 0, "rows": [{"user": 1}]}'),
+    "wrong row": lambda path: path.write_text(
+        '{"began_ms": 1, "dropped_until_ms": 0, "rows": [{"user": 1}]}'
+    ),
     "directory": Path.mkdir,
     "pipe": os.mkfifo,
     "link": lambda path: path.symlink_to(path),
@@ -124,3 +129,20 @@ def test_a_full_disk_keeps_the_old_file(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=budget.MIB))
     known.write()
     assert (len(known.answer()["rows"]), opened(tmp_path).answer()["rows"]) == (1, [])
+
+
+@pytest.mark.parametrize(("earlier_ms", "is_complete"), [(3_600_000, False), (5_000, True)])
+def test_a_member_that_began_empty_in_a_used_ensemble_lacks_the_earlier_callers(
+    tmp_path: Path, earlier_ms: int, is_complete: bool
+) -> None:
+    """It may replace a member that alone has seen a rare job. Founders start almost together."""
+    folders = {sid: tmp_path / str(sid) for sid in (1, 2)}
+    for folder in folders.values():
+        folder.mkdir()
+    old, now_ms = opened(folders[1]), int(time.time() * 1000)
+    old.take(SightingsMessage(1, 1, 0, [seen("10.0.0.1", "sasl", "shop", now_ms - earlier_ms)]))
+    opened(folders[2]).write()
+    replies = Replies(1, {1: old.answer(), 2: opened(folders[2]).answer()})
+
+    assert callers_by(lambda *_: replies, now_ms - 60_000).is_complete == is_complete
+    assert callers_by(lambda *_: replies, now_ms + 60_000).is_complete
