@@ -2,7 +2,10 @@
  * 64-bit integer. See preloads.py. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
+#include <semaphore.h>
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -11,6 +14,7 @@
 #include <unistd.h>
 
 static int (*real_clock)(clockid_t, struct timespec *);
+static int (*real_wait)(sem_t *, const struct timespec *);
 static const volatile int64_t *ahead;
 
 __attribute__((constructor)) static void begin(void)
@@ -21,7 +25,8 @@ __attribute__((constructor)) static void begin(void)
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     void *mapped = mmap(NULL, sizeof *ahead, PROT_READ, MAP_SHARED, file, 0);
     real_clock = dlsym(RTLD_NEXT, "clock_gettime");
-    if (mapped == MAP_FAILED || !real_clock)
+    real_wait = dlsym(RTLD_NEXT, "sem_timedwait");
+    if (mapped == MAP_FAILED || !real_clock || !real_wait)
         abort();
     close(file);
     ahead = mapped;
@@ -52,4 +57,21 @@ time_t time(time_t *also)
     if (also)
         *also = exact.tv_sec;
     return exact.tv_sec;
+}
+
+/* The deadline is a time of the wall clock, so the kernel would follow a jump during the wait.
+ * This function notices one within a second. A Python without sem_clockwait waits for locks so. */
+int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline)
+{
+    begin();
+    for (;;) {
+        int64_t offset = *ahead;
+        struct timespec step, end = {deadline->tv_sec - offset, deadline->tv_nsec};
+        real_clock(CLOCK_REALTIME, &step);
+        bool is_last = end.tv_sec <= step.tv_sec++;
+        if (!real_wait(semaphore, is_last ? &end : &step))
+            return 0;
+        if (errno != ETIMEDOUT || (is_last && offset == *ahead))
+            return -1;
+    }
 }

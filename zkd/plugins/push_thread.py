@@ -7,6 +7,8 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
+from zkd.base.system.flag import Flag
+
 LOG = logging.getLogger("zkd.metrics")
 REASONS_MAX: Final = 5
 """A reason that has a number or a time in it may be new at every push."""
@@ -23,7 +25,7 @@ class PushThread:
         self._name = name
         self._interval_s = interval_s
         self._push = push
-        self._stopping = threading.Event()
+        self._stopping = Flag()
         self._thread = threading.Thread(target=self._run, name=f"push {name}", daemon=True)
         self._thread.start()
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.authors import create, wait_until_stored
 from tests.harness.preloads import DAY_S, Clocks
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
@@ -65,6 +66,21 @@ async def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_nod
             assert client.call(wire.EXISTS, wire.watched(path))[0] == 0
         client.close()
         assert (await members.leader(), await members.zxid(3) >> 32) == (3, epoch)
+
+
+@cases("ZZZ")
+async def test_the_history_continues_after_a_clock_is_set_back(tmp_path: Path, kinds: str) -> None:
+    """Some builds of Python, such as conda-forge's, time a wait for a lock by the wall clock."""
+    clocks = Clocks(tmp_path)
+    async with AsyncEnsemble(kinds, hosts=clocks) as members:
+        await members.start_led_by(3)
+        with wire.Client(members.address(1)[1]) as client:
+            for path, ahead_s in (("/before", 0), ("/after", -DAY_S)):
+                clocks.set(2, ahead_s)
+                create(client, path)
+                authors = {path: ("127.0.0.1", "", 1)}
+                with members.awake():
+                    wait_until_stored(members.member_folder(2) / "data", authors)
 
 
 @cases("ZZZ")

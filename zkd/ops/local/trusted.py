@@ -20,6 +20,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Reader, buffer, int_
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import ConnectRequest, ConnectResponse, ReplyHeader
+from zkd.base.system.flag import Flag
 
 HEADER_BYTES: Final = 8
 """The size of a request's xid and opcode."""
@@ -49,7 +50,7 @@ class TrustedSession:
         """The zxid of the last reply: the server has applied everything up to it."""
         self._mend = mend
         self._xid = self._unanswered = 0
-        self._ended = threading.Event()
+        self._ended = Flag()
         self._sending = threading.Lock()
         self._socket = _connect(runtime_dir, mend)
         self._socket.settimeout(within_s)

@@ -33,6 +33,7 @@ from zkd.base import on_disk
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership, rights
 from zkd.base.system.files import open_descriptor, sync_file, sync_folder
+from zkd.base.system.flag import Flag
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
@@ -432,7 +433,7 @@ def remove_interrupted(folder: Path) -> None:
 def _smoothly(path: Path) -> Iterator[None]:
     """Sync the file at intervals within the block, because one large fsync at the end would delay
     the server's syncs. Raises the OSError of a lost write, which no later fsync would report."""
-    over = threading.Event()
+    over = Flag()
     losses: list[OSError] = []
 
     def sync() -> None:

@@ -26,6 +26,7 @@ from collections.abc import Mapping, Set
 from typing import Final
 
 from zkd.base.bus.queries import AskMembers, Reply
+from zkd.base.system.flag import Flag
 from zkd.config import Config
 from zkd.ops.archive.filed_callers import filed_ranges
 from zkd.ops.archive.store import FolderStore
@@ -66,7 +67,7 @@ class AuthorCollector:
         """The zxid up to which the last round has asked, and its monotonic time."""
         self._distant_due = 0.0
         self._round = threading.Lock()
-        self._woken = threading.Event()
+        self._woken = Flag()
         self.wake = self._woken.set
         self._ending = False
         self._reported = ""

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from zkd.base.attempts import BACKGROUND
+from zkd.base.system.flag import Flag
 from zkd.plugins.api import MetricsExporter, ReadMetrics
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
@@ -34,7 +35,7 @@ class ExporterRunner:
         self._exporters = exporters
         self._faults = faults
         self._read_metrics = read_metrics
-        self._stopping = threading.Event()
+        self._stopping = Flag()
         self._threads: list[threading.Thread] = []
 
     def start(self) -> None:

@@ -19,6 +19,7 @@ import apsw
 
 from zkd.base.attempts import BACKGROUND
 from zkd.base.errors import OperatorError
+from zkd.base.system.flag import Flag
 from zkd.base.system.heap import keep_no_large_blocks, reuse_large_blocks
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
@@ -115,7 +116,7 @@ class Recorder:
         metrics.gauge("zkd_history_reach_seconds", self._reach_s)
         self._shortfall_s = 0.0
         metrics.gauge("zkd_history_shortfall_seconds", lambda: self._shortfall_s)
-        self._ending = threading.Event()
+        self._ending = Flag()
         self._log_identity: tuple[bytes, int, int] | None = None
         """Id, generation and losses of the log when the last work was done."""
         self._launches_seen: Iterable[int] | None = None

@@ -25,6 +25,7 @@ from zkd.base import on_disk
 from zkd.base.attempts import cause_of
 from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
+from zkd.base.system.flag import Flag
 from zkd.config import Config, keys
 from zkd.config.derived import rank_among_members
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
@@ -66,7 +67,7 @@ class Snapshots:
         self._queries = queries
         self._failed = failed
         self._one = threading.Lock()
-        self._ending = threading.Event()
+        self._ending = Flag()
         self._child: subprocess.Popen[str] | None = None
         self.rows: Sequence[states.PluginRow] = ()
         """The state of the snapshot plugins; empty until it is known."""

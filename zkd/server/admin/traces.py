@@ -27,6 +27,7 @@ from typing import Any, Final
 from zkd.base import budget
 from zkd.base.bus.open_queries import OpenQuery
 from zkd.base.bus.queries import Query, Statistics
+from zkd.base.system.flag import Flag
 from zkd.base.system.priority import lower_priority
 from zkd.config import Config
 from zkd.plugins import inventory, loader, states
@@ -68,7 +69,7 @@ class TraceRunner:
         self._queue: deque[tuple[TracedRequest, Mapping[str, float]]] = deque()
         room = budget.ADMIN_QUEUE.of(config.memory_budget)
         self._queued_max = min(QUEUED_MAX, room // SAMPLE_BYTES)
-        self._stopping = threading.Event()
+        self._stopping = Flag()
         self._thread = threading.Thread(target=self._run, name="traces", daemon=True)
         self._is_failing = False
         self._has_samples = False

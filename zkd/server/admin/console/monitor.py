@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from zkd.base.bus.queries import Statistics
+from zkd.base.system.flag import Flag
 from zkd.config import Config
 from zkd.server.admin.console import samples
 from zkd.server.admin.console.cached import Cached
@@ -39,7 +40,7 @@ class Monitor:
         self._unsaved: deque[ChartSample] = deque(maxlen=RECENT_MAX)
         self._before: tuple[float, samples.ByProcess] | None = None
         self._series = Cached(self._take_sample)
-        self._ending = threading.Event()
+        self._ending = Flag()
 
     def start(self) -> None:
         """Begin to sample, so that charts have a past when somebody opens them."""

@@ -22,6 +22,7 @@ from zkd.base.errors import BAD_JSON, OperatorError
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import Reader
 from zkd.base.jute.protocol import CreateMode, Err, Op, Perm
+from zkd.base.system.flag import Flag
 from zkd.ops.local.trusted import PINGS_EACH_TIMEOUT, TrustedSession
 from zkd.tree.acl import SUPER
 from zkd.tree.paths import OBSERVERS
@@ -148,7 +149,7 @@ class _Link:
     def __init__(self, runtime_dir: Path, name: str) -> None:
         self.session = TrustedSession(runtime_dir, SESSION_MS, ANSWER_WITHIN_S)
         self._calling = threading.Lock()
-        self._closed = threading.Event()
+        self._closed = Flag()
         try:
             self.session.act_for("zkd", 0, [(SUPER, f"observer {name}")])
         except OperatorError:
