@@ -34,7 +34,8 @@ class BackupSettings:
         "backup.get",
         TEXT,
         "",
-        "Shell command that prints the file {name}. Required to verify and to restore.",
+        "Shell command that prints the file {name}. Required to verify and to restore, and to "
+        "notice that the destination has the files of another ensemble or of a copy.",
     )
     backup_list: str = own(
         "backup.list",
