@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.process_tree import die_with_parent
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 
@@ -70,7 +71,7 @@ def minio(home: Path) -> Iterator[Minio]:
     }
     (home / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     command = [programs / "minio", "server", "--quiet", "--address", server.address, home / "data"]
-    with subprocess.Popen(command, env=server.environment) as process:
+    with subprocess.Popen(command, env=server.environment, preexec_fn=die_with_parent) as process:
         try:
             until(lambda: server.mc("mb", "own/zkd"))
             until(lambda: server.mc("admin", "user", "add", "own", "backup", SECRET))
