@@ -17,7 +17,10 @@ from zkd.server.frontend.replica.cache import CHILDREN, CHILDREN2, EXISTS, GET_D
 from zkd.server.frontend.replica.replica import Replica, cache_share
 from zkd.storage.errors import RowDamaged
 from zkd.storage.txnlog.log import LogReader
+from zkd.tree import effects as fx
 from zkd.tree.errors import Undecided
+from zkd.tree.paths import CONFIG
+from zkd.tree.stat import data_length
 
 pytestmark = pytest.mark.usefixtures("clock")
 
@@ -153,6 +156,23 @@ def test_a_new_replica_begins_with_the_tree_file_and_the_log(begin) -> None:
     assert behind.applied == 1
     for one in (replica, behind):
         one.view.reader.close()
+
+
+@pytest.mark.parametrize("is_configured_first", [True, False])
+def test_a_new_acl_does_not_hide_the_present_configuration(front, is_configured_first) -> None:
+    """The effect has the stat of the tree file, which gets a configuration only at a start."""
+    replica = another(front)
+    replica.catch_up(0)
+    view, message = replica.view, bus.ConfiguredMessage(b"version=5", 5, 0)
+    stored = view.get(CONFIG).stat
+    if is_configured_first:
+        replica.take_configured(message)
+    view.install(1, (fx.ACL, CONFIG, stored, None))
+    if not is_configured_first:
+        replica.take_configured(message)
+    node = view.get(CONFIG)
+    assert (node.data, data_length(node.stat), node.acl) == (b"version=5", 9, None)
+    view.reader.close()
 
 
 @pytest.mark.parametrize(

@@ -250,12 +250,20 @@ class TreeView:
     def _read(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None:
         """Read a znode's data, stat and ACL from the tree file; None if it is not there."""
         row = self.reader.node(path)
-        if path != CONFIG or row is None or self._configuration is None:
+        if path != CONFIG or row is None:
             return row
+        data, stat = self._configured(row[0], row[1])
+        return data, stat, row[2]
+
+    def _configured(self, data: bytes | None, stat: bytes) -> tuple[bytes | None, bytes]:
+        """Return the data and stat of /zookeeper/config, given those from the tree file or from a
+        transaction. Both can be older than the configuration."""
+        if self._configuration is None:
+            return data, stat
         text, version, time_ms = self._configuration
-        if int.from_bytes(row[1][8:16], "big", signed=True) >= version:
-            return row
-        return text, configuration_stat(row[1], version, time_ms, len(text)), row[2]
+        if int.from_bytes(stat[8:16], "big", signed=True) >= version:
+            return data, stat
+        return text, configuration_stat(stat, version, time_ms, len(text))
 
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
         """Set the content of /zookeeper/config, which an ensemble changes without a transaction."""
@@ -264,6 +272,9 @@ class TreeView:
         if node is not None and node.zxid <= self.reader.zxid:
             self._turns.remove(CONFIG)
             self._forget(CONFIG, node)
+        elif node is not None and node.bucket is not None:
+            node.data, node.stat = self._configured(node.data, node.stat)
+            self._count(CONFIG, node, node.bucket)
         self._cache.drop(CONFIG)
         self._cache.drop_replies(CONFIG)
 
@@ -462,6 +473,8 @@ class TreeView:
             node.stat, node.data = effect[fx.NEW_STAT], effect[fx.DATA]
         elif kind == fx.STAT:
             node.stat = effect[fx.NEW_STAT]
+            if path == CONFIG:
+                node.data, node.stat = self._configured(node.data, node.stat)
         elif kind == fx.CREATED:
             _, _, node.stat, node.data, node.acl = effect
             self._child_changed(path, zxid)
@@ -469,6 +482,8 @@ class TreeView:
                 self._owner_changed(zxid, owner(node.stat), path, zxid)
         elif kind == fx.ACL:
             node.stat, node.acl = effect[fx.NEW_STAT], effect[fx.NEW_ACL]
+            if path == CONFIG:
+                node.data, node.stat = self._configured(node.data, node.stat)
         else:
             node.stat, node.data, node.acl = b"", None, None
             self._child_changed(path, -zxid)
