@@ -111,6 +111,23 @@ def test_the_writes_of_a_login_are_undone_once(server, app, undo):
     assert app.get_children("/zookeeper") == ["config", "quota"]
 
 
+@pytest.mark.parametrize("order", [(0, 1, 2, 0), (0, 0, 1, 2), (0, 1, 2, 1, 2)], ids=str)
+def test_a_loop_that_writes_a_znode_again_is_not_left_half_undone(
+    server, app, undo, run_zkd, monkeypatch, order
+):
+    """The second write begins another action, because the first may have been right."""
+    monkeypatch.setattr(naming, "PAUSE_MS", 60_000)
+    top = "/again" + "".join(map(str, order))
+    paths = configs(app, top, 3)
+    zxids = loop(server, app, top, [paths[n] for n in order], user=top[1:])
+    repeated = max(at for at, n in enumerate(order) if n in order[at + 1 :])
+    status, text = undo(top, "--action", ",".join(map(hex, zxids[repeated + 1 :])), "--yes")
+    assert (status, values(app, paths) == {b"good"}) == (0, False), text
+    assert_facts(text, "a part of a larger action, which set the data of 3 znodes")
+    status, text = run_zkd(*advice(text), "--yes")
+    assert (status, "warning" in text, values(app, paths)) == (0, False, {b"good"}), text
+
+
 def test_an_author_is_a_login_an_address_or_a_session(server, app, undo):
     paths = configs(app, "/who", 2)
     since, script = app.last_zxid + 1, login(server, "one")
