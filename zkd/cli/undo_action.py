@@ -31,6 +31,7 @@ from zkd.ops.restore.selection import EVERYONE, WriteRange
 from zkd.ops.restore.sequel import Conflict, ConflictChoices
 from zkd.plugins.trees import require_data
 from zkd.storage.treefile.named import node_at
+from zkd.tree.paths import is_below
 
 KEEP_NEWER: Final = "newer"
 TAKE_OLDER: Final = "older"
@@ -193,7 +194,7 @@ class ActionUndo:
 
     def _with_wider_command(self, action: Action, error: PartOfMulti) -> OperatorError:
         wider = (one for one in self._left_out if action.zxids <= one.zxids)
-        whole = next(wider, None)
+        whole = next((one for one in wider if is_below(error.top, one.path)), None)
         path = whole.path if whole and not whole.is_routine else error.top
         name = whole.name if whole and not whole.is_routine else action.name
         mend = (

@@ -111,7 +111,9 @@ def test_the_writes_of_a_login_are_undone_once(server, app, undo):
     assert app.get_children("/zookeeper") == ["config", "quota"]
 
 
-@pytest.mark.parametrize("order", [(0, 1, 2, 0), (0, 0, 1, 2), (0, 1, 2, 1, 2)], ids=str)
+@pytest.mark.parametrize(
+    "order", [(0, 1, 2, 0), (0, 0, 1, 2), (0, 1, 2, 2, 2), (0, 1, 2) * 3], ids=str
+)
 def test_a_loop_that_writes_a_znode_again_is_not_left_half_undone(
     server, app, undo, run_zkd, monkeypatch, order
 ):
@@ -126,6 +128,22 @@ def test_a_loop_that_writes_a_znode_again_is_not_left_half_undone(
     assert_facts(text, "a part of a larger action, which set the data of 3 znodes")
     status, text = run_zkd(*advice(text), "--yes")
     assert (status, "warning" in text, values(app, paths)) == (0, False, {b"good"}), text
+
+
+def test_the_advice_for_a_multi_is_not_a_loop_that_it_repeats(server, app, undo, run_zkd):
+    paths, outside = configs(app, "/repeated/in", 3), app.create("/repeated/out", b"good")
+    loop(server, app, "/repeated/in", paths, user="repeater")
+
+    def both(client):
+        with client.transaction() as multi:
+            for path in (paths[-1], outside):
+                multi.set_data(path, b"worse")
+
+    zxid = command(server, "repeater", both)
+    refused = undo("/repeated/in", "--action", hex(zxid), "--yes")
+    assert_fails(refused, "part_of_multi")
+    assert run_zkd(*shlex.split(re.findall(r"run `zkd (.*?)`", refused[1])[0]), "--yes")[0] == 0
+    assert (values(app, paths), values(app, [outside])) == ({b"bad"}, {b"good"})
 
 
 def test_an_author_is_a_login_an_address_or_a_session(server, app, undo):

@@ -16,7 +16,7 @@ from zkd.ops.restore.focus import Focus
 from zkd.ops.restore.marks import UndoMark
 from zkd.ops.restore.reading import HistoryReader
 from zkd.ops.restore.runs import CREATE, SET_ACL, SET_DATA, Position, Run, RunPage
-from zkd.ops.restore.selection import WriteRange, author_of
+from zkd.ops.restore.selection import RANGES_MAX, WriteRange, author_of
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import ROOT, is_below
 
@@ -95,8 +95,8 @@ def left_out(
 ) -> list[Action]:
     """Return the actions of the same author, anywhere in the tree, that have writes beside `part`
     and overlap it in time. `upto` extends that time to a zxid. At and below the path `near`, it is
-    enough that an action has destroyed other znodes shortly before or afterward. An action that
-    `part` repeats is returned together with it. The largest action comes first."""
+    enough that an action has destroyed other znodes shortly before or afterward. The actions that
+    `part` repeats are returned together with it. The largest action comes first."""
     first, last = part.oldest, part.newest
     sessions = {run.newest.header.session for run in part.runs}
     authors = {author_of(run.newest) for run in part.runs}
@@ -131,23 +131,24 @@ def left_out(
     for one in actions:
         if near and one.is_notable and is_below(one.path, near) and paths.isdisjoint(one.paths()):
             others[one.name] = one
-        elif _is_repeated(one, part):
-            runs, ranges = [*part.runs, *one.runs], [*one.ranges, *part.ranges]
-            both = Action(runs, ranges, f"{one.name},{part.name}", one.marks)
-            others[both.name] = both
+    if (loop := _with_repeated(part, actions)) is not None:
+        others[loop.name] = loop
     return sorted(others.values(), key=lambda one: -one.size)
 
 
-def _is_repeated(earlier: Action, part: Action) -> bool:
-    """Whether the two may be one loop that has set a znode twice. The undo of `part` alone then
-    returns that znode to the loop's first value. The writes of a single znode are no loop, and a
-    name with an author has a period that the user has chosen."""
-    is_before = earlier.newest.zxid < part.oldest.zxid and earlier.runs[0].is_first
-    is_close = part.oldest.time_ms - earlier.newest.time_ms <= PAUSE_MS
-    if "@" in part.name or not (is_before and is_close and earlier.is_notable):
-        return False
-    is_set_twice = any(set(earlier.paths(op)) & set(part.paths(op)) for op in (SET_DATA, SET_ACL))
-    return is_set_twice and len({*earlier.paths(), *part.paths()}) > 1
+def _with_repeated(part: Action, actions: Sequence[Action]) -> Action | None:
+    """Return `part` together with the commands just before it that have set the same znodes. They
+    may be one loop, whose earlier values the undo of `part` alone would bring back. The writes of
+    a single znode are no loop, and a name with an author has a period that the user has chosen."""
+    loop = part
+    for one in () if "@" in part.name else actions:
+        first, ranges = loop.oldest, [*one.ranges, *loop.ranges]
+        is_near = one.newest.zxid < first.zxid and first.time_ms - one.newest.time_ms <= PAUSE_MS
+        if not (is_near and one.is_notable and one.runs[0].is_first and len(ranges) <= RANGES_MAX):
+            continue
+        if any(set(one.paths(op)) & set(loop.paths(op)) for op in (SET_DATA, SET_ACL)):
+            loop = Action([*loop.runs, *one.runs], ranges, f"{one.name},{loop.name}", one.marks)
+    return loop if loop is not part and len(set(loop.paths())) > 1 else None
 
 
 def _pending(action: Action) -> list[Run]:
