@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,6 +16,8 @@ from zkd.telemetry.status.caller_table import CallerRow, CallerTable
 FOUNDING_MS: Final = 60_000
 """A table that began so soon after the first session belongs to a founder. Founders neither start
 at the same moment nor have exactly equal clocks."""
+UNUSED_MS: Final = 86_400_000
+"""An ensemble of this age counts as used, even if only a lost member has had sessions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,15 +81,16 @@ def callers_by(ask: views.Ask, since_ms: int = 0) -> CallerList:
         table.add(CallerRow(*map(row.get, CallerRow._fields)) for row in answer["rows"])
     rows = [row for row in table.rows.values() if row.connected or row.last_seen_ms >= since_ms]
     rows.sort(key=lambda row: (not row.connected, 0 if row.connected else -row.last_seen_ms, row))
-    first_ms = min((row.first_seen_ms for row in table.rows.values() if row.session), default=inf)
-    dropped_until_ms = max((_gap_until_ms(answer, first_ms) for answer in answers), default=0)
+    uses = [row.first_seen_ms for row in table.rows.values() if row.session]
+    uses += [answer["began_ms"] + UNUSED_MS for answer in answers]
+    dropped_until_ms = max((_gap_until_ms(answer, min(uses)) for answer in answers), default=0)
     return CallerList(rows, replies, since_ms, dropped_until_ms)
 
 
-def _gap_until_ms(answer: Any, first_session_ms: float) -> int:
+def _gap_until_ms(answer: Any, first_use_ms: int) -> int:
     """Return the time up to which a member's table may lack callers. A member that began empty in
     a used ensemble may have replaced one, whose table is lost."""
-    is_late = answer["began_ms"] > first_session_ms + FOUNDING_MS
+    is_late = answer["began_ms"] > first_use_ms + FOUNDING_MS
     return int(max(answer["dropped_until_ms"], answer["began_ms"] if is_late else 0))
 
 

@@ -146,3 +146,10 @@ def test_a_member_that_began_empty_in_a_used_ensemble_lacks_the_earlier_callers(
 
     assert callers_by(lambda *_: replies, now_ms - 60_000).is_complete == is_complete
     assert callers_by(lambda *_: replies, now_ms + 60_000).is_complete
+
+
+def test_a_replaced_member_may_have_had_all_callers(tmp_path: Path) -> None:
+    new = opened(tmp_path).answer()
+    old = new | {"began_ms": new["began_ms"] - 300 * 86_400_000}
+    known = callers_by(lambda *_: Replies(1, {1: old, 2: new}))
+    assert (known.is_complete, known.dropped_until_ms) == (False, new["began_ms"])
