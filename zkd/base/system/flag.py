@@ -11,6 +11,10 @@ import os
 import selectors
 import weakref
 from contextlib import suppress
+from typing import Final
+
+WAIT_MAX_S: Final = 2_000_000
+"""`poll` takes milliseconds in 31 bits. A longer wait ends after these 23 days."""
 
 
 class Flag:
@@ -35,4 +39,4 @@ class Flag:
         """Wait until the flag is set, at most `timeout_s`. Return whether it is set."""
         with selectors.PollSelector() as selector:
             selector.register(self._descriptor, selectors.EVENT_READ)
-            return bool(selector.select(timeout_s))
+            return bool(selector.select(timeout_s and min(timeout_s, WAIT_MAX_S)))

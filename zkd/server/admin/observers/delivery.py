@@ -27,6 +27,7 @@ from typing import Final
 
 from zkd.base.attempts import BACKGROUND
 from zkd.base.jute.codec import Malformed
+from zkd.base.system.flag import Flag
 from zkd.base.system.priority import in_background
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import Late, PluginFaults, run_limited
@@ -119,7 +120,7 @@ class Delivery:
         self._file = CursorFile(context.cursor_dir, self.name)
         self._wake = threading.Condition()
         self._committed = 0
-        self._stopping = False
+        self._stopping = Flag()
         self._for_good = True
         self._thread: threading.Thread | None = None
         self._metrics_at = 0.0
@@ -152,8 +153,8 @@ class Delivery:
 
     def ask_to_stop(self, for_good: bool) -> None:
         with self._wake:
-            self._stopping = True
             self._for_good = for_good
+            self._stopping.set()
             self._wake.notify()
 
     def join(self, timeout_s: float) -> None:
@@ -187,7 +188,7 @@ class Delivery:
 
     def _run(self, first_zxid: int) -> None:
         self._begin(first_zxid)
-        while not self._stopping:
+        while not self._stopping.is_set():
             try:
                 self._step()
             except TurnLost as lost:
@@ -347,7 +348,7 @@ class Delivery:
     def _call(self, method: str, call: Callable[[], None]) -> bool:
         """Call the observer until it succeeds. Return False if the thread has to stop before."""
         pause, began = BACK_OFF_S, time.monotonic()
-        while not self._stopping:
+        while not self._stopping.is_set():
             if self._turn is not None:
                 self._turn.confirm()
             if self._in_plugin(method, call, self._task):
@@ -380,11 +381,11 @@ class Delivery:
     def _wait(self, is_done: Callable[[], bool], seconds: float | None) -> bool:
         """Wait for a condition or for the stop. Return False after `seconds`."""
         with self._wake:
-            return self._wake.wait_for(lambda: self._stopping or is_done(), seconds)
+            return self._wake.wait_for(lambda: self._stopping.is_set() or is_done(), seconds)
 
     def _pause(self, seconds: float) -> bool:
         """Wait. Return False if the thread has to stop."""
-        return not self._wait(lambda: False, seconds)
+        return not self._stopping.wait(seconds)
 
     def _save_unless_shared(self) -> None:
         if self._turn is None:
