@@ -48,15 +48,19 @@ class Jars:
         """The value for `java -cp`. The order of the jars is the same on every machine."""
         return ":".join(map(str, sorted(self.directory().glob("*.jar"))))
 
-    def compiled(self, *sources: Path) -> str:
-        """The class path with the classes of these Java files before the jars."""
+    def compiled(self, *sources: Path, release: int | None = None) -> str:
+        """The class path with the classes of these Java files before the jars. `release` is the
+        oldest Java that has to load them."""
         jars = self.classpath()
+        options = ["-nowarn", "-proc:none", *([f"--release={release}"] if release else [])]
 
         def build(target: Path) -> None:
             quick = (f"-J{flag}" for flag in QUICK_JVM)
-            run("javac", *quick, "-nowarn", "-proc:none", "-d", target, "-cp", jars, *sources)
+            run("javac", *quick, *options, "-d", target, "-cp", jars, *sources)
 
-        inputs = b"".join([jars.encode(), *(source.read_bytes() for source in sources)])
+        inputs = b"".join(
+            [f"{jars}{options}".encode(), *(source.read_bytes() for source in sources)]
+        )
         return f"{cached(f'{self.name}-classes', inputs, build)}:{jars}"
 
     def _download(self, target: Path) -> None:

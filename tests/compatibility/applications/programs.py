@@ -18,14 +18,23 @@ WITHIN_S = 300.0
 LOOK_AGAIN_S = 0.1
 COMMANDS = Path(__file__).with_name("Commands.java")
 """The source that a Java program which `answers` is compiled with."""
+HADOOP_JVM = "/usr/lib/jvm/default-java/bin/java"
+HADOOP_JAVA = 17
+"""Debian's JVM, and the release that it has at least. Hadoop's libraries, which HBase and Spark use
+too, call `Subject.getSubject`. Java 24 and later refuse that."""
 
 
 def java(
-    classpath: str, main: str, *arguments: object, heap: str = "512m", flags: Sequence[str] = ()
+    classpath: str,
+    main: str,
+    *arguments: object,
+    heap: str = "512m",
+    flags: Sequence[str] = (),
+    jvm: str = "java",
 ) -> list[str]:
     """The command of a JVM that starts quickly and uses one core."""
     return [
-        "java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
+        jvm, f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
         "-Djava.net.preferIPv4Stack=true", *flags, "-cp", classpath, main, *map(str, arguments),
     ]  # fmt: skip
 

@@ -12,7 +12,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.compatibility.applications.programs import java
+from tests.compatibility.applications.programs import HADOOP_JVM, java
 from tests.compatibility.applications.stage import Run, perform
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.maven import Jars
@@ -36,7 +36,7 @@ class Daemon:
         command = java(
             JARS.classpath(), f"org.apache.spark.deploy.{main}", "--host", "127.0.0.1",
             "--port", self.port, "--webui-port", self.web_port, *arguments,
-            flags=["--add-opens=java.base/sun.nio.ch=ALL-UNNAMED", *flags],
+            flags=["--add-opens=java.base/sun.nio.ch=ALL-UNNAMED", *flags], jvm=HADOOP_JVM,
         )  # fmt: skip
         home = {"SPARK_HOME": str(stage.place(name)), "SPARK_LOCAL_IP": "127.0.0.1"}
         self.program = stage.start(name, command, home)

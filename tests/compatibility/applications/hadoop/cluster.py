@@ -6,7 +6,14 @@ import shutil
 import socket
 from pathlib import Path
 
-from tests.compatibility.applications.programs import COMMANDS, Program, configure, java
+from tests.compatibility.applications.programs import (
+    COMMANDS,
+    HADOOP_JAVA,
+    HADOOP_JVM,
+    Program,
+    configure,
+    java,
+)
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
 from tests.harness.servers import free_port
@@ -28,7 +35,7 @@ CONTROLLER = f"{HDFS}.tools.DFSZKFailoverController"
 
 
 def classpath() -> str:
-    return JARS.compiled(HERE / "HdfsDriver.java", *SHARED_SOURCES)
+    return JARS.compiled(HERE / "HdfsDriver.java", *SHARED_SOURCES, release=HADOOP_JAVA)
 
 
 def _properties(hosts: str, journal_port: int) -> dict[str, object]:
@@ -100,7 +107,9 @@ class Cluster:
         for pages in ("hdfs", "journal", "static"):
             (directory / "webapps" / pages).mkdir(parents=True)
         flags = [f"-Djava.io.tmpdir={directory}"]
-        command = java(f"{directory}:{classpath()}", main, *arguments, heap="256m", flags=flags)
+        command = java(
+            f"{directory}:{classpath()}", main, *arguments, heap="256m", flags=flags, jvm=HADOOP_JVM
+        )
         return self._stage.start(name, command, answers=answers)
 
 

@@ -5,7 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.compatibility.applications.hadoop.cluster import SHARED_SOURCES
-from tests.compatibility.applications.programs import Program, configure, java
+from tests.compatibility.applications.programs import (
+    HADOOP_JAVA,
+    HADOOP_JVM,
+    Program,
+    configure,
+    java,
+)
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
 from tests.harness.servers import free_port
@@ -30,7 +36,9 @@ CLIENT = {
 
 
 def classpath() -> str:
-    return JARS.compiled(Path(__file__).with_name("HBaseDriver.java"), *SHARED_SOURCES)
+    return JARS.compiled(
+        Path(__file__).with_name("HBaseDriver.java"), *SHARED_SOURCES, release=HADOOP_JAVA
+    )
 
 
 def _properties(stage: Stage) -> dict[str, object]:
@@ -82,4 +90,4 @@ class Cluster:
         configure(directory / "hbase-site.xml", _properties(self._stage) | own)
         flags = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in OPENED]
         flags.append(f"-Djava.io.tmpdir={directory}")
-        return java(f"{directory}:{classpath()}", main, flags=flags)
+        return java(f"{directory}:{classpath()}", main, flags=flags, jvm=HADOOP_JVM)
