@@ -58,15 +58,16 @@ def with_sasl(stage: Stage) -> None:
 
 
 def move(stage: Stage) -> None:
-    """Two brokers keep a session that Apache ZooKeeper has begun. The third returns to Apache
-    ZooKeeper with a session that zkd has begun."""
+    """Two brokers keep a session that Apache ZooKeeper has begun. The third opens one while every
+    member runs zkd. Apache ZooKeeper does not know its secret password, so it registers again."""
     cluster = Cluster(stage, {})
     cluster.create("bulk", 5, 20)
     cluster.load.ask("start-quotas")
     stage.move_to(ZKD, cluster.progress)
     cluster.kill_controller()
-    cluster.restart_broker()
+    restarted = cluster.restart_broker()
     stage.move_to(APACHE, cluster.progress)
+    cluster.await_new_session(restarted)
     cluster.delete_a_topic()
     cluster.verify()
 

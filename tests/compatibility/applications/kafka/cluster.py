@@ -169,12 +169,23 @@ class Cluster:
         assert self.read("/controller")["brokerid"] in self._sessions
         return gone[0]
 
-    def restart_broker(self) -> None:
-        """Start the killed broker, and wait until it is in sync for all its partitions."""
+    def restart_broker(self) -> int:
+        """Start the killed broker, and wait until it is in sync for all its partitions. Returns its
+        number."""
         (number,) = self.brokers.keys() - self._sessions.keys()
         self.brokers[number].start()
         self._sessions[number] = self._registered(number)
         self._all_known()
+        self._settle()
+        return number
+
+    def await_new_session(self, number: int) -> None:
+        """Wait until a broker whose session has ended is registered and in sync again."""
+        path, old = f"/brokers/ids/{number}", self._sessions[number]
+        self.load.until(
+            lambda: (stat := self.stat(path)) and stat.ephemeralOwner != old, "a new session"
+        )
+        self._sessions[number] = self._registered(number)
         self._settle()
 
     def restart_brokers(self) -> None:
