@@ -85,9 +85,13 @@ class CallerTable:
 
     def _reduce(self) -> None:
         """Drop rows so that a flood displaces mostly itself. Connected callers come first. Then the
-        logins take turns, within a login its addresses do, and the more recent caller wins."""
+        logins take turns, within a login its addresses do, and the more recent caller wins. All
+        single visits of a login share one turn against each address of its regular callers."""
         ranked = sorted(self.rows.values(), key=_worth, reverse=True)
-        ranked = _in_turns(_in_turns(ranked, lambda row: (row.address, _login(row))), _login)
+        now_ms = max(row.last_seen_ms for row in ranked)
+        ranked = _in_turns(ranked, lambda row: (row.address, _login(row)))
+        ranked = _in_turns(ranked, lambda row: (_regular_address(row, now_ms), _login(row)))
+        ranked = _in_turns(ranked, _login)
         ranked.sort(key=lambda row: not row.connected)
         self.rows, self._bytes = {}, 0
         for row in ranked:
@@ -108,6 +112,11 @@ def size_of(row: CallerRow) -> int:
 def _worth(row: CallerRow) -> int:
     is_regular = row.connections > 1 or row.last_seen_ms - row.first_seen_ms >= REFRESH_MS
     return row.last_seen_ms + is_regular * REGULAR_MS
+
+
+def _regular_address(row: CallerRow, now_ms: int) -> str | None:
+    """Return the address of a caller that still outranks a single visit of the present."""
+    return row.address if _worth(row) > now_ms else None
 
 
 def _login(row: CallerRow) -> Hashable:

@@ -38,6 +38,7 @@ FLOODS: dict[str, Callable[[int], CallerRow]] = {
     "names": lambda n: seen("192.0.2.1", "digest", f"user-{n}", NOW_MS + n),
     "addresses": lambda n: seen(address_of(n), "", "", NOW_MS + n),
     "both": lambda n: seen(address_of(n), "digest", f"user-{n}", NOW_MS + n),
+    "returning names": lambda n: seen("192.0.2.9", "digest", f"user-{n}", NOW_MS + n, 2),
     "one user's addresses": lambda n: seen(address_of(n), "sasl", "shop", NOW_MS + n, 2),
     "emoji": lambda n: seen("192.0.2.1", "digest", f"{n:\U0001f600<256}", NOW_MS + n),
     "quotation marks": lambda n: seen("192.0.2.1", "digest", f'{n:"<256}', NOW_MS + n),
@@ -74,6 +75,8 @@ def test_a_flood_does_not_displace_real_callers(flood: str) -> None:
     real = [
         seen("192.0.2.1", "sasl", "billing", earlier),
         seen("192.0.2.1", "digest", "cron", earlier, connections=2),
+        seen("192.0.2.4", "digest", "backup", earlier, connections=2),
+        seen("192.0.2.4", "digest", "report", earlier, connections=2),
         seen("192.0.2.2", "", "", earlier, connections=2),
         seen("192.0.2.1", "digest", "present", earlier)._replace(connected=1),
     ]
@@ -84,7 +87,8 @@ def test_a_flood_does_not_displace_real_callers(flood: str) -> None:
 
 
 def test_ordinary_growth_drops_only_the_oldest_callers() -> None:
-    rows = [seen(address_of(n), "sasl", "shop", NOW_MS + n) for n in range(1000)]
+    rows = [seen("192.0.2.1", "sasl", "shop", NOW_MS - 30 * 86_400_000, connections=2)]
+    rows += [seen(address_of(n), "sasl", "shop", NOW_MS + n) for n in range(1000)]
     table = CallerTable(100_000)
     table.add(rows)
     kept = {row for row in rows if row.last_seen_ms > table.dropped_until_ms}
