@@ -11,7 +11,7 @@ from one_process import InOneProcess
 from tests.harness import wire
 from tests.integration.clickhouse import keeper
 from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.reading import reads
+from zkd.server.frontend.reading import reads, streams
 from zkd.storage.database import cut_wal
 from zkd.tree import watches
 
@@ -210,9 +210,10 @@ def test_a_long_listing_is_one_moment_of_the_tree(front: InOneProcess) -> None:
 @pytest.mark.parametrize("is_abandoned", [False, True], ids=["answered", "abandoned"])
 @pytest.mark.parametrize("kind", LONG_READS)
 def test_a_long_read_closes_its_version_of_the_tree_file(
-    begin: Begin, kind: str, is_abandoned: bool
+    begin: Begin, monkeypatch: pytest.MonkeyPatch, kind: str, is_abandoned: bool
 ) -> None:
     """A version that stays open keeps storage from emptying the WAL."""
+    monkeypatch.setattr(streams, "STEP_S", 0)  # a fast machine could finish within one step
     front = begin(**{"clickhouse.extensions": "true"})
     client, peer, replica = front.client(), front.peer, front.frontend.replica
     client.ask(wire.GET_DATA, wire.watched(keeper.FLAGS))
@@ -226,6 +227,7 @@ def test_a_long_read_closes_its_version_of_the_tree_file(
     front.turn()
     assert replica.advance()
     assert still_referenced.node("/")
+    assert replica.view.holds
     if is_abandoned:
         client.protocol.connection_lost(None)
     front.until(lambda: not replica.view.holds)
