@@ -59,5 +59,6 @@ static const char *path_of(int fd)
 STEP(fsync, (int fd), (fd), path_of(fd))
 STEP(fdatasync, (int fd), (fd), path_of(fd))
 STEP(rename, (const char *from, const char *to), (from, to), to)
-STEP(link, (const char *from, const char *to), (from, to), to)
+STEP(linkat, (int from_fd, const char *from, int to_fd, const char *to, int flags),
+     (from_fd, from, to_fd, to, flags), to)
 STEP(unlink, (const char *path), (path), path)

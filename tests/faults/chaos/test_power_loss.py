@@ -200,7 +200,7 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
         r"fdatasync data/tree-N\.db-wal",
         r"f(data)?sync data/transactions\.db",
         r"fdatasync data/transactions\.db-values-N",
-        r"link data/snapshots/.*",
+        r"linkat data/snapshots/.*",
         r"rename data/history/callers\.jsonl",
     )
     with server_on(disk, BUSY) as server:
@@ -212,7 +212,10 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
             with moments.Load([server.port] * 2, SEED) as load:
                 steps.promised = lambda: max(list(load.done), default=0)
                 load.more(2000)
-                until(lambda: all(any(re.fullmatch(p, k) for k in [*steps.kinds]) for p in wanted))
+                until(
+                    lambda: all(any(re.fullmatch(p, k) for k in [*steps.kinds]) for p in wanted),
+                    why=lambda: steps.kinds,
+                )
             server.stop()
             assert_steps(steps, r"f(data)?sync data/tree-N\.db")
             for loss in steps.losses():
