@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -83,6 +84,16 @@ def test_reads_and_idle_connections_cause_no_reports(member: Member) -> None:
     client.ask(wire.EXISTS, wire.watched("/"))
     member.sightings.report()
     assert member.messages == sent
+
+
+def test_frequent_changes_cause_one_report_a_second(member: Member) -> None:
+    client, began = member.client("ann"), time.monotonic() + 3600
+    member.sightings.tick(began)
+    sent = member.messages
+    for quarter in range(1, 9):
+        member.sightings.would_refuse(client.connection, "login")
+        member.sightings.tick(began + quarter / 4 + quarter / 1000)
+    assert member.messages == sent + 2
 
 
 def test_a_refusal_outlasts_its_connection_until_it_is_forgotten(member: Member) -> None:

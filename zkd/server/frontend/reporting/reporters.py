@@ -92,6 +92,6 @@ class Reporters:
         self.request_metrics.tick(late_s)
         self.costs.tick(now)
         self.traces.tick(now)
-        self.sightings.report()
+        self.sightings.tick(now)
         self.metrics.tick(late_s, lag)
         self.commit_metrics.tick(self._to_peer.in_flight, self._clients.queue_lengths())

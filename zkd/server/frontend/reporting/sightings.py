@@ -1,7 +1,7 @@
 """Reports callers to the admin process (known_callers.py), and remembers who had a session last.
 
-A connect or a login only puts the connection into `Clients.identified`. The next tick or the close
-counts it in the rows of its logins, and one message per tick carries the rows that have changed.
+A connect or a login only puts the connection into `Clients.identified`. The next report or the
+close counts it in the rows of its logins. A report is one message with the rows that have changed.
 The rows of connected callers stay here, so no flood can remove them from the table.
 """
 
@@ -29,6 +29,9 @@ LOGINS_MAX: Final = 16
 """The most rows of one connection. If it has more logins, the table counts as incomplete."""
 LOGIN_WITHIN_S: Final = 2.0
 """For this time, a silent connection without a login gets no row, because a login may follow."""
+REPORT_S: Final = 1.0
+"""The interval of the periodic reports, each of which wakes the admin process. A question for the
+callers causes a report at once."""
 LEFT_MAX: Final = budget.LAST_CLIENTS.most // 2 // (4 * TEXT_CHARS + 600)
 """The number of closed sessions whose clients are remembered, and also of abandoned sessions."""
 
@@ -51,8 +54,12 @@ class Sighting:
         return (*self.key, *times, *rest)
 
 
+NO_ROWS: Final[list[Sighting]] = []
+"""The rows of a connection that is not counted. No list of rows is changed once it is complete."""
+
+
 class Sightings:
-    """The callers of one front-end. Call `report` periodically."""
+    """The callers of one front-end. Call `tick` periodically."""
 
     def __init__(
         self, launch: int, auth: AuthRegistry, clients: Clients, link: CallerReports
@@ -66,7 +73,7 @@ class Sightings:
         self._rows_of: dict[ClientConnection, list[Sighting]] = {}
         self._changed: set[Sighting] = set()
         self._serial = self._forgotten_ms = 0
-        self._refresh_at = 0.0
+        self._refresh_at = self._report_at = 0.0
         self._closed: OrderedDict[int, Any] = OrderedDict()
         """By session: the last client's address and users, and the time at which it left."""
         self._abandoned: OrderedDict[int, Any] = OrderedDict()
@@ -88,55 +95,70 @@ class Sightings:
 
     def disconnected(self, client: ClientConnection) -> None:
         """Count the end of a connection. A certificate makes a caller even without a session."""
+        rows = self._rows_of.pop(client, NO_ROWS)
         if client in self._clients.identified or (client.issuer and not client.session):
-            self._count(client)
-        rows = self._rows_of.pop(client, [])
+            rows = self._moved(client, rows)
         for row in rows:
             row.connected -= 1
             self._changed.add(row)
         if client.session:
             self._abandoned.pop(client.session, None)
             left = self._closed if client.last_op == Op.CLOSE_SESSION else self._abandoned
-            users = ",".join([row.key[2] for row in rows])[:TEXT_CHARS]
+            users = rows[0].key[2] if len(rows) == 1 else _users(rows)
             left[client.session] = (client.address, users, int(time.time() * 1000))
             if len(left) > LEFT_MAX:
                 left.popitem(last=False)
 
     def _count(self, client: ClientConnection) -> None:
-        """Move a connection to the rows of its present logins."""
+        self._rows_of[client] = self._moved(client, self._rows_of.get(client, NO_ROWS))
+
+    def _moved(self, client: ClientConnection, before: list[Sighting]) -> list[Sighting]:
+        """Move a connection from these rows to the rows of its present logins, and return those."""
         self._clients.identified.discard(client)
         if client.trusted:
-            return
-        before = self._rows_of.get(client, [])
+            return before
         for row in before:
             row.connected -= 1
+            self._changed.add(row)
         rows: list[Sighting] = []
         for key in self._keys(client):
-            if key not in self._rows:
-                self._rows[key] = Sighting(key, int(client.established * 1000))
-            rows.append(row := self._rows[key])
-            row.connected += 1
-            row.unreported += row not in before
-            row.session = client.session or row.session
-        self._rows_of[client] = rows
-        self._changed.update(before + rows)
+            known = self._rows.get(key)
+            if known is None:
+                known = self._rows[key] = Sighting(key, int(client.established * 1000))
+            known.connected += 1
+            known.unreported += known not in before
+            known.session = client.session or known.session
+            self._changed.add(known)
+            rows.append(known)
+        return rows
 
     def _keys(self, client: ClientConnection) -> list[Any]:
         """Return the distinct keys of a connection's rows, which have no secrets."""
         address, issuer = client.address[0], client.issuer
-        keys: dict[Any, None] = {}
+        keys: list[Any] = []
         for scheme, id_ in client.identities:
-            if scheme not in NO_LOGINS and (user := self._user(scheme, id_)) is not None:
-                credential = client.credential if scheme == SASL else ""
-                keys[address, scheme, user, credential, issuer] = None
-        if len(keys) > LOGINS_MAX:
-            self._serial += 1  # the admin process takes the gap for a loss
-        return list(keys)[:LOGINS_MAX] or [(address, "", "", "", issuer)]
+            if scheme in NO_LOGINS or (user := self._user(scheme, id_)) is None:
+                continue
+            key: Any = (address, scheme, user, client.credential if scheme == SASL else "", issuer)
+            if key in keys:
+                continue
+            if len(keys) == LOGINS_MAX:
+                self._serial += 1  # the admin process takes the gap for a loss
+                break
+            keys.append(key)
+        if not keys:
+            keys.append((address, "", "", "", issuer))
+        return keys
 
     def _ask_user(self, scheme: str, id_: str) -> str | None:
         if not self._auth.without_groups([(scheme, id_)]):
             return None
         return (self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_))[:TEXT_CHARS]
+
+    def tick(self, now: float) -> None:
+        if now >= self._report_at:
+            self._report_at = now + REPORT_S
+            self.report()
 
     def report(self, *, last: bool = False) -> None:
         """Send the changed rows to the admin process; with `last`, all rows."""
@@ -180,6 +202,10 @@ class Sightings:
             {"session": session, "address": format_address(at), "user": user or None, "left_ms": ms}
             for session, (at, user, ms) in known.items()
         ]
+
+
+def _users(rows: list[Sighting]) -> str:
+    return ",".join([row.key[2] for row in rows])[:TEXT_CHARS]
 
 
 def _has_logged_in_or_declined(client: ClientConnection) -> bool:
