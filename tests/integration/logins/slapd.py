@@ -97,9 +97,11 @@ class Slapd:
             self._root.simple_bind_s(f"cn=root,{BASE}", "root")
 
     def _stop(self) -> None:
+        status = self._process.poll()
         self._root.unbind_ext()
         self._process.kill()
         self._process.wait()
+        assert status is None, f"slapd has ended by itself, with the status {status}"
 
     @contextmanager
     def restarted_with(self, line: str) -> Iterator[None]:
