@@ -23,7 +23,8 @@ from zkd.telemetry.status.caller_table import CallerRow, CallerTable
 
 FILE_NAME: Final = "known-callers.json"
 PAUSE_S: Final = 5.0
-"""The pause after a write of the file. A kill loses the changes of at most this period."""
+"""The pause after a write of the file. A kill loses the changes of at most this period, and those
+that the front-ends have not yet reported."""
 
 
 class KnownCallers:

@@ -14,7 +14,7 @@ from zkd.base.bus.messages import SightingsMessage, decode
 from zkd.base.bus.sockets import QueueOutbox
 from zkd.config import load
 from zkd.server.admin.known_callers import KnownCallers
-from zkd.server.frontend.reporting.sightings import LEFT_MAX, LOGINS_MAX, TEXT_CHARS
+from zkd.server.frontend.reporting.sightings import EARLY_ROWS, LEFT_MAX, LOGINS_MAX, TEXT_CHARS
 from zkd.telemetry.status.caller_table import CallerRow
 
 
@@ -94,6 +94,18 @@ def test_frequent_changes_cause_one_report_a_second(member: Member) -> None:
         member.sightings.would_refuse(client.connection, "login")
         member.sightings.tick(began + quarter / 4 + quarter / 1000)
     assert member.messages == sent + 2
+
+
+def test_a_flood_is_reported_at_each_tick(member: Member) -> None:
+    client, now = member.client(), time.monotonic() + 3600
+    member.sightings.tick(now)
+    sent = member.messages
+    for number in range(EARLY_ROWS):
+        client.connection.identities = (("digest", f"user-{number}:hash"),)
+        member.front.frontend.clients.identified.add(client.connection)
+        member.sightings.disconnected(client.connection)
+    member.sightings.tick(now + 0.25)
+    assert member.messages == sent + 1
 
 
 def test_a_refusal_outlasts_its_connection_until_it_is_forgotten(member: Member) -> None:

@@ -32,6 +32,9 @@ LOGIN_WITHIN_S: Final = 2.0
 REPORT_S: Final = 1.0
 """The interval of the periodic reports, each of which wakes the admin process. A question for the
 callers causes a report at once."""
+EARLY_ROWS: Final = 100
+"""With this many changed rows, the next tick reports them, so that a flood's rows do not pile up.
+Beside the cost of these rows, that of a message is small."""
 LEFT_MAX: Final = budget.LAST_CLIENTS.most // 2 // (4 * TEXT_CHARS + 600)
 """The number of closed sessions whose clients are remembered, and also of abandoned sessions."""
 
@@ -156,7 +159,8 @@ class Sightings:
         return (self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_))[:TEXT_CHARS]
 
     def tick(self, now: float) -> None:
-        if now >= self._report_at:
+        """Report if a report is due. `now` is a time of the monotonic clock."""
+        if now >= self._report_at or len(self._changed) >= EARLY_ROWS:
             self._report_at = now + REPORT_S
             self.report()
 
