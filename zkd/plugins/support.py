@@ -18,6 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.java_patterns import translate as java_pattern
 from zkd.base.system import network
+from zkd.base.system.flag import Flag
 from zkd.base.system.known_names import add_machine_names
 from zkd.base.system.network import destinations
 from zkd.base.system.rights import open_log
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 __all__ = [
     "INTERVAL_S",
     "CrossSiteGuard",
+    "Flag",
     "OperatorError",
     "common_names",
     "current_tree",

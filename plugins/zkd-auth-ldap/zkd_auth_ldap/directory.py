@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from zkd.plugins.api import Unavailable
+from zkd.plugins.support import Flag
 from zkd_auth_ldap import library
 from zkd_auth_ldap.errors import ServerDown, ServiceRejected, WrongSettings
 from zkd_auth_ldap.line import Endpoint
@@ -39,7 +40,8 @@ class Server:
         self.fault: Unavailable | None = None
         self._endpoint = endpoint
         self._options = options
-        self._changed = threading.Condition()
+        self._lock = threading.Lock()
+        self._woken = Flag()
         self._check_at = 0.0
         self._is_watched = self._is_closed = False
 
@@ -69,15 +71,14 @@ class Server:
 
     def watch(self) -> None:
         """Start the periodic checks, unless they run already."""
-        with self._changed:
+        with self._lock:
             if not self._is_watched:
                 self._is_watched = True
                 threading.Thread(target=self._watch, name="ldap probe", daemon=True).start()
 
     def close(self) -> None:
-        with self._changed:
-            self._is_closed = True
-            self._changed.notify()
+        self._is_closed = True
+        self._woken.set()
 
     @contextlib.contextmanager
     def _connected(self) -> Iterator[Link]:
@@ -98,12 +99,12 @@ class Server:
             pause_s = self._options.recheck_s  # frequent binds would lock the service account
         elif isinstance(fault, ServerDown):
             pause_s = DOWN_PAUSE_S
-        with self._changed:
+        with self._lock:
             earlier = self.fault
             # The copy has no traceback, whose frames would hold a password.
             self.fault = fault and type(fault)(str(fault))
             self._check_at = time.monotonic() + pause_s
-            self._changed.notify()
+        self._woken.set()
         self.watch()
         if fault is None and earlier is not None:
             _log.info("LDAP server %s is used again", self.url)
@@ -112,12 +113,11 @@ class Server:
             _log.warning("LDAP server %s%s: %s", self.url, skipped, fault)
 
     def _watch(self) -> None:
-        while True:
-            with self._changed:
-                while not self._is_closed and (left_s := self._check_at - time.monotonic()) > 0:
-                    self._changed.wait(left_s)
-                if self._is_closed:
-                    return
+        while not self._is_closed:
+            if (left_s := self._check_at - time.monotonic()) > 0:
+                self._woken.wait(left_s)
+                self._woken.clear()
+                continue
             try:
                 found = self.check(thorough=False)
             except Exception as error:  # noqa: BLE001  without this thread, a skip would never end

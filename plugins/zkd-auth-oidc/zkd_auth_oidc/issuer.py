@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkd.plugins.api import Expired, Unavailable
+from zkd.plugins.support import Flag
 from zkd_auth_oidc import web
 from zkd_auth_oidc.options import Options
 from zkd_auth_oidc.published import NO_KEY, Published, fetch
@@ -33,6 +34,7 @@ class Issuer:
         """Why the last fetch failed, or "" if it succeeded."""
         self.fetches = {"ok": 0, "failed": 0}
         self._changed = threading.Condition()
+        self._woken = Flag()
         self._due = 0.0
         self._begun = 0
         self._ended = 0
@@ -92,12 +94,13 @@ class Issuer:
         with self._changed:
             self.options = options
             self._due = 0.0
-            self._changed.notify_all()
+            self._woken.set()
 
     def close(self) -> None:
         """End the thread, after the fetch that is under way."""
         with self._changed:
             self._closed = True
+            self._woken.set()
             self._changed.notify_all()
 
     def _keys(self) -> tuple[Key, ...]:
@@ -120,7 +123,7 @@ class Issuer:
         now = time.monotonic()
         if not self.problem and now >= self._demanded_at + self.options.fetch_pause_s:
             self._demanded, self._demanded_at, self._due = self._begun + 1, now, 0.0
-            self._changed.notify_all()
+            self._woken.set()
 
     def _wait_for(self, number: int) -> None:
         """Wait for the end of a fetch. While fetches fail, nobody waits, so that unknown keys do
@@ -131,12 +134,12 @@ class Issuer:
         )
 
     def _run(self) -> None:
-        while True:
+        while not self._closed:
+            if (left_s := self._due - time.monotonic()) > 0:
+                self._woken.wait(left_s)
+                self._woken.clear()
+                continue
             with self._changed:
-                while not self._closed and (left_s := self._due - time.monotonic()) > 0:
-                    self._changed.wait(left_s)
-                if self._closed:
-                    return
                 self._begun += 1
                 self._due = time.monotonic() + self.options.refresh_s
                 asked, self._asked = self._asked, set()

@@ -11,6 +11,7 @@ from tests.harness.admin import Api, port_of
 from tests.harness.errors import assert_error
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.plugins import installed
+from tests.harness.preloads import DAY_S, Clocks
 from tests.harness.servers import free_port, write_config
 from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import IdentityProvider
@@ -83,6 +84,31 @@ def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
                     assert status == 1
                     assert address in said
                 wait_until_untroubled(scheme)
+
+
+@pytest.mark.needs("ldap")
+@pytest.mark.parametrize("scheme", ["ldap", "oidc"])
+def test_a_provider_is_checked_after_a_clock_is_set_back(tmp_path, monkeypatch, scheme):
+    """Some builds of Python, such as conda-forge's, time a wait for a lock by the wall clock."""
+    port, clocks = free_port(), Clocks(tmp_path, [1])
+    with Slapd() as slapd, IdentityProvider() as provider:
+        settings, outage = {
+            "ldap": (slapd.settings(timeout="1s"), slapd.frozen()),
+            "oidc": (provider.settings(refresh="3s"), down(provider)),
+        }[scheme]
+        for variable in clocks.prefix(1)[1:]:
+            monkeypatch.setenv(*variable.split("=", 1))
+        with testing.server(settings | exporting(port)) as server:
+            metrics = Scraped(server, port)
+
+            def troubled():
+                return metrics.samples()[f'zkd_auth_trouble{{scheme="{scheme}"}}']
+
+            until(lambda: not troubled())
+            clocks.set(1, -DAY_S)
+            with outage:
+                until(troubled)
+            until(lambda: not troubled())
 
 
 @pytest.mark.needs("ldap")
