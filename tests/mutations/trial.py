@@ -134,6 +134,7 @@ def _survey(items: Sequence[pytest.Item], modules: set[str]) -> tuple:
         began[item.nodeid] = time.process_time()
 
     coverage.set_option("run:disable_warnings", ["no-data-collected"])
+    coverage.set_option("run:core", "ctrace")  # the default core cannot tell tests apart
     coverage.start()
     failure = _first_failure(items, before)
     ends = [*began.values(), time.process_time()][1:]
