@@ -29,6 +29,7 @@ from tests.compatibility.conformance.reconfig_requests import (
     Request,
 )
 from tests.harness import wire
+from tests.harness.ensemble import FOUNDING
 from tests.harness.servers import Server, folder_for
 from tests.harness.trees import CONFIG
 from tests.harness.waiting import until
@@ -106,7 +107,7 @@ def _ensemble(
     kind: str, ports: Ports, running: int, more: dict[str, str]
 ) -> Iterator[list[Server]]:
     """Servers that serve; the last one leads, because it is among the first majority."""
-    settings = servers.SETTINGS | more
+    settings = servers.SETTINGS | FOUNDING | more
     settings |= {"tickTime": "2000", "initLimit": "30", "syncLimit": "15"}
     settings["reconfigEnabled"] = "true"
     for sid in range(1, running + 1):
