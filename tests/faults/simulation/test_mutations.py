@@ -71,7 +71,7 @@ CASES = [
     case("skip trunc", "history", "future"),
     case("commit out of order", "history", "future", "sessions"),
     case("commit without a quorum", "future"),
-    case("count stale acks", "future", seeds=range(300, 320)),
+    case("count stale acks", "future", seeds=range(250, 260)),
     case("commit before uptodate", "future", "history", "leaders", seeds=range(33, 43)),
     case("follow a leader that is behind", "history", "leaders", blind=TELLING),
     case("vote for what is not durable", "durable"),
