@@ -146,6 +146,17 @@ def test_the_advice_for_a_multi_is_not_a_loop_that_it_repeats(server, app, undo,
     assert (values(app, paths), values(app, [outside])) == ({b"bad"}, {b"good"})
 
 
+def test_a_znode_that_was_overwritten_and_deleted_is_counted_once(server, app, undo):
+    paths = configs(app, "/counted", 3)
+    since, script = app.last_zxid + 1, login(server, "counted")
+    for path in paths:
+        script.set(path, b"bad")
+    script.delete(paths[0])
+    status, text = undo("/counted", "--by", "digest:counted", "--since", hex(since), "--yes")
+    assert (status, values(app, paths)) == (0, {b"good"}), text
+    assert "the changes of 3 znodes" in text
+
+
 def test_an_author_is_a_login_an_address_or_a_session(server, app, undo):
     paths = configs(app, "/who", 2)
     since, script = app.last_zxid + 1, login(server, "one")

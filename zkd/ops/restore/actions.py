@@ -116,7 +116,8 @@ class Action:
 
     @property
     def size(self) -> int:
-        return sum(self.counts.values())
+        """The number of changed znodes."""
+        return len(set(self.paths()))
 
     @property
     def summary(self) -> str:
