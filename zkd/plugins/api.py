@@ -263,7 +263,8 @@ class AuthExchange(ABC):
         """Process a token from the client (the first may be empty) and return the reply.
 
         Runs outside the event loop and has the same time limit as `authenticate`. Calls are
-        sequential, but may come from different threads. May raise AuthFailed or Disconnect.
+        sequential, but may come from different threads. May raise AuthFailed, Disconnect or
+        Unavailable, and so may `begin_exchange`.
         """
 
 
