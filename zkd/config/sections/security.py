@@ -337,8 +337,8 @@ class SecuritySettings:
         TEXT,
         "",
         "Rules that map Kerberos principals to short names. A principal that matches no rule "
-        "keeps its full name. The rules use Java's regular expressions, except for some rare "
-        "constructs.",
+        "keeps its full name, so other realms cannot take your short names. The rules use Java's "
+        "regular expressions, except for some rare constructs.",
         default_text="DEFAULT",
     )
     login_config: Path | None = setting(
