@@ -102,7 +102,7 @@ ZOOKEEPER = Suite(
             "junit:junit:4.13.2",
             "org.apache.kerby:kerb-simplekdc:2.0.0",
             "org.bouncycastle:bcpkix-jdk18on:1.75",
-            "org.burningwave:tools:0.25.4",
+            "org.burningwave:tools:0.27.2",  # the version in ZooKeeper's build fails on Java 25
             "org.javassist:javassist:3.30.2-GA",
         ),
         apache.JARS.without,
