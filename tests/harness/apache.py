@@ -12,6 +12,7 @@ import os
 import re
 import shutil
 import subprocess
+import sysconfig
 import zipfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -27,6 +28,8 @@ from tests.harness.words import mode
 from zkd import testing
 
 JAVA_FOLDER = Path("/usr/share/java")
+NATIVE_FOLDER = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/jni"
+"""Debian's snappy-java has its library here, where only Debian's own JVM looks."""
 MAIN_JAR = JAVA_FOLDER / "zookeeper.jar"
 MAIN_CLASS = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 SHELL_CLASS = "org.apache.zookeeper.ZooKeeperMain"
@@ -143,7 +146,7 @@ class Apache(Server):
         return [
             "java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto",
             "-Dfile.encoding=UTF-8",  # of credentials; the default is the locale's
-            "-Dzookeeper.admin.enableServer=false",
+            "-Dzookeeper.admin.enableServer=false", f"-Djava.library.path={NATIVE_FOLDER}",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
             *(f"-D{PROPERTIES[key]}={self.settings[key]}" for key in sorted(read)),
             *self.flags, *self.jvm(), MAIN_CLASS, str(self.config),
