@@ -156,6 +156,10 @@ def test_there_and_back(
         assert run_zkd("snapshot", "compare", other, zkd.config)[0] == 0
         assert run_zkd("check", "--data", other)[0] == 0
 
+    # Apache ZooKeeper can fail to load a snapshot that it wrote while ACLs changed
+    # (ZOOKEEPER-4846), so it replays its whole log.
+    for snapshot in snapshots[1:]:
+        (data / snapshot.relative_to(fewer)).unlink()
     new = KINDS[kind](SETTINGS | {"dataLogDir": str(tmp_path / "new-log")}, folder=tmp_path / "new")
     with started(old, zkd):
         wanted = tree_with_session(old, session)
