@@ -50,6 +50,12 @@ class Mutant(NamedTuple):
     source: str
 
 
+def _inner(code: CodeType, name: str) -> CodeType:
+    """Return the code of a class or function. A generic one is in the scope of its parameters."""
+    inner = {one.co_name: one for one in code.co_consts if isinstance(one, CodeType)}
+    return inner.get(name) or _inner(inner[f"<generic parameters of {name}>"], name)
+
+
 def _compiled(mutant: Mutant, original: CodeType) -> CodeType:
     """Return the mutant's code. A method keeps the cell of `super()` even if it loses the call."""
     *owners, name = mutant.function.split(".")
@@ -59,7 +65,7 @@ def _compiled(mutant: Mutant, original: CodeType) -> CodeType:
         source = f"class {owner}:{indent}" + source.replace("\n", indent)
     code = compile(source, mutant.module, "exec", __future__.annotations.compiler_flag)
     for part in (*owners, name):
-        code = next(c for c in code.co_consts if isinstance(c, CodeType) and c.co_name == part)
+        code = _inner(code, part)
     return code
 
 
