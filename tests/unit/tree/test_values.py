@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import struct
 
 import pytest
@@ -126,9 +127,29 @@ def test_redaction_hides_the_hash_of_digests_alone() -> None:
 
 @pytest.mark.parametrize("algorithm", sorted(set(ALGORITHMS.values())))
 def test_redaction_hides_a_name_that_is_the_whole_credential(algorithm: str) -> None:
-    stored = [(31, "digest", generate_digest(sent, algorithm)) for sent in ("sécret", "ann:secret")]
+    credentials = "sécret", "ann:secret", ""
+    stored = [(31, "digest", generate_digest(sent, algorithm)) for sent in credentials]
     shown = acl.parse(acl.redact(acl.encode(stored)))
-    assert [id_ for _, _, id_ in shown] == ["***:x", "ann:x"]
+    assert [id_ for _, _, id_ in shown] == ["***:x", "ann:x", ":x"]
+
+
+def test_a_password_is_recognized_although_openssl_lacks_another_algorithm(monkeypatch) -> None:
+    """The password has a byte that is not UTF-8, as one from a command line may."""
+    stored, real = generate_digest("ann:\udce9", "sha3_256").partition(":")[2], hashlib.new
+
+    def new(name, *arguments, **options):
+        return real("unknown" if name == "sha512_256" else name, *arguments, **options)
+
+    monkeypatch.setattr(hashlib, "new", new)
+    assert acl.is_hash_of(stored, "ann:\udce9")
+    assert not acl.is_hash_of(stored, "ann:other")
+
+
+def test_only_a_redacted_digest_counts_as_masked() -> None:
+    stored = [(1, "digest", "ann:hash"), (1, "digest", None), (1, "sasl", "ann:x")]
+    shown = acl.parse(acl.redact(acl.encode(stored)))
+    assert [acl.is_masked(*who) for _, *who in stored] == [False, False, False]
+    assert [acl.is_masked(*who) for _, *who in shown] == [True, False, False]
 
 
 def test_long_lists_are_not_kept() -> None:

@@ -21,6 +21,8 @@ from zkd.base.sasl.digest import CLIENTS, SERVERS, keys
 from zkd.base.sasl.gss import KerberosLogin
 from zkd.base.sasl.logins import SaslLogins, WatchedFile
 from zkd.cli.commands import zkd as command
+from zkd.config import load
+from zkd.config.logins import jaas_sections
 
 JAAS = """\
 /* what a manual
@@ -90,6 +92,15 @@ def test_a_jaas_file_that_is_wrong_is_told_with_its_line(text: str, line: int, w
     with raises("missing_key" if "${" in text else "invalid_syntax", what) as told:
         jaas.parse(text, "jaas.conf")
     assert told.value.where == f"jaas.conf:{line}"
+
+
+def test_each_group_of_users_has_its_section_of_the_jaas_file(jaas_file: Path) -> None:
+    config = load(None, {"java.security.auth.login.config": str(jaas_file)})
+    found = {
+        group: set(SaslLogins(config.raw, group, section).get().users)
+        for group, section in jaas_sections(config).items()
+    }
+    assert found == {"clients": {"super", "bob"}, "servers": {"test"}}
 
 
 def test_users_are_added_listed_and_removed(tmp_path: Path) -> None:

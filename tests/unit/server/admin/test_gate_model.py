@@ -244,6 +244,7 @@ def test_each_acl_grants_what_the_model_grants(port):
         caller = model.requester()
         assert caller.sees_clients() is model.sees_clients()
         assert caller.may_read_everything() is model.may(gate.UNKNOWN, READ, "")
+        assert caller.may_read_all_past() is (model.has("monitor") and caller.may_read_everything())
         for _ in range(4):
             acl, other = some_acl(chance), some_acl(chance)
             perms, child = chance.choice((1, 2, 3, 31)), chance.choice(("", "/a/b"))
@@ -259,6 +260,22 @@ def test_each_acl_grants_what_the_model_grants(port):
             named = [(own, tuple(who)) for own, *who in acls.parse(acl) if who[0] != "world"]
             is_named = any(own & READ and who in model.signed for own, who in named)
             assert caller.is_named_in(acl) is (is_named or (SUPER in model.signed and bool(named)))
+
+
+@pytest.mark.parametrize(
+    ("settings", "are_public"),
+    [
+        ({}, True),
+        (SASL, False),
+        ({"admin.reading.auth": "true"}, False),
+        ({"roles.required": "true", "role.admin": "sasl:a"}, False),
+    ],
+)
+def test_metrics_name_the_tenants_only_if_the_status_needs_no_login(settings, are_public):
+    config = load(None, settings)
+    stranger = Requester(config, grants, lambda: None, (), (NAMES[0],))
+    assert logins.tenants_are_public(config) is are_public
+    assert gate.meets(config, Need.STATUS, stranger) is are_public
 
 
 @pytest.mark.parametrize(("settings", "schemes", "proof"), CLIENT_PORTS)

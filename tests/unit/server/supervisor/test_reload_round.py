@@ -95,5 +95,6 @@ def test_required_logins_wait_for_the_port_or_the_plugin_that_replaces_them() ->
 
 def test_a_scheme_that_the_server_lacks_is_neither_required_nor_tried() -> None:
     for new in (LDAP, {"enforce.auth.trial": "sasl,ldap"}):
-        with raises("", "ldap", list(new)[-1]):
+        with raises("", "ldap") as caught:
             of_logins({}, new | {"forceSync": "no"})
+        assert caught.value.where == list(new)[-1]
