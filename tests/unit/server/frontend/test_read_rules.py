@@ -11,7 +11,7 @@ from tests.integration.clickhouse import keeper
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.reading import reads
+from zkd.server.frontend.reading import reads, streams
 from zkd.server.frontend.reading.clickhouse import CHILD_BYTES
 from zkd.server.frontend.replica.tree_view import NAME_BYTES
 from zkd.tree.errors import Undecided
@@ -264,6 +264,14 @@ def test_a_listing_is_kept_and_a_long_one_takes_steps(begin, monkeypatch):
     assert slow == [("GETC", "/"), ("GETACN", "/a")]
 
 
+def test_a_long_listing_that_is_kept_takes_no_steps(front, monkeypatch):
+    client = with_tree(front)
+    monkeypatch.setattr(reads, "SLICE_NAMES", 1)
+    _, names = answer(client, *get("/a", Op.GET_CHILDREN))
+    client.batch(get("/a", Op.GET_CHILDREN))
+    assert [reply[3] for reply in client.replies()] == [names]
+
+
 @pytest.mark.parametrize("extensions", [{}, ON])
 def test_the_estimate_of_a_reply(begin, monkeypatch, extensions):
     front = begin(**extensions)
@@ -472,6 +480,42 @@ def test_a_multi_read_of_clickhouse_has_the_same_reply_at_once_and_as_a_stream(
     answer(other, *multi_read(get(version)))
     front.frontend.reads.clickhouse.change(False)
     assert client.state == other.state == states.CLOSED
+
+
+@pytest.fixture
+def streaming(begin, monkeypatch):
+    """A ClickHouse whose multiReads are streams, with the shortest steps."""
+    client = with_tree(begin(**ON))
+    answer(client, *get(keeper.FLAGS))
+    monkeypatch.setattr(reads, "STREAMED_REQUEST", 0)
+    monkeypatch.setattr(reads, "SLICE_NAMES", 1)
+    monkeypatch.setattr(streams, "STEP_S", 0)
+    return client
+
+
+def test_a_stream_does_not_list_a_child_that_was_created_after_its_start(streaming):
+    front, other = streaming.front, streaming.front.client()
+    create = Op.CREATE, wire.create("/a/late", b"", wire.OPEN, 0)
+    other.request(*create)
+    streaming.batch(multi_read(*[get("/a", Op.EXISTS)] * 5, get("/a", Op.GET_CHILDREN)))
+    while not front.frontend.replica.view.holds:
+        front.turn()
+    front.peer.work()
+    front.until(lambda: not streaming.connection.pending)
+    ((_, _, err, body),) = streaming.replies()
+    assert keeper.decode(Op.MULTI_READ, err, body)[-1] == (Op.GET_CHILDREN, (["kept", "mine"],))
+
+
+def test_a_stream_keeps_no_listing_of_a_leaf_or_for_a_lost_client(streaming):
+    front, view = streaming.front, streaming.front.frontend.replica.view
+    answer(streaming, *multi_read(get("/readable", Op.GET_CHILDREN)))
+    assert view.listings.bytes == 0
+    streaming.batch(multi_read(get("/a", Op.GET_CHILDREN)))
+    while not view.listings.has("/a"):
+        front.turn()
+    streaming.protocol.connection_lost(None)
+    front.until(lambda: not view.holds)
+    assert view.listings.bytes == 0
 
 
 def test_which_multi_reads_are_streamed(begin, monkeypatch):
