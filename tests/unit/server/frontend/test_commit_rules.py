@@ -238,6 +238,24 @@ def test_the_reply_to_a_sync_has_its_path(front, logged):
     assert line == {"session": session, "opcode": Op.SYNC, "client": "127.0.0.1:40000"}
 
 
+def test_the_reply_to_a_sync_ends_with_the_peers_decision(front):
+    client = front.client()
+    sent(client, SYNC)
+    answer(client, bus.SYNCED, b"decision")
+    assert [reply[3] for reply in client.replies()] == [wire.text("/") + b"decision"]
+
+
+def test_requests_that_wait_only_for_a_write_continue_after_its_commit(begin):
+    front = begin(**{"clickhouse.extensions": "true", "jute.maxbuffer": "1000"})
+    client = front.client()
+    client.ask(Op.GET_DATA, wire.watched(keeper.FLAGS))
+    requests = sent(client, SET, (Op.SET_DATA, wire.set_data("/", bytes(2000), -1)), GET)
+    assert client.codes() == []
+    front.peer.work(requests)
+    front.iterate()
+    assert client.codes() == [(2, 0), (3, Err.BAD_ARGUMENTS), (4, 0)]
+
+
 def test_a_result_finishes_the_reads_before_its_request(front, logged):
     for request in (SET, SYNC):
         client = front.client()
