@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,7 +16,8 @@ class Faults:
     """What happens to files whose name ends with `suffix`, counted from `arm`.
 
     `op` is "write" or "sync"; `action`: "full" (SQLITE_FULL, nothing written), "eio", "short" (half
-    of it written, then eio). It lasts for `times` hits from the `first` on, 0 for ever.
+    of it written, then eio), "quota" (a failed write whose cause only the connection knows).
+    It lasts for `times` hits from the `first` on, 0 for ever.
     The `op` "read" always fails with EIO.
     """
 
@@ -58,6 +60,8 @@ class _File(apsw.VFSFile):
         if self._faults.strikes("write", self._name):
             if self._faults.action == "full":
                 raise apsw.FullError("a full disk, by the test")
+            if self._faults.action == "quota":
+                raise apsw.exception_for(apsw.SQLITE_IOERR_WRITE)
             if self._faults.action == "short":
                 super().xWrite(data[: len(data) // 2], offset)
             raise apsw.IOError("a failed write, by the test")
@@ -76,6 +80,9 @@ class _Vfs(apsw.VFS):
 
     def xOpen(self, name: apsw.URIFilename | str | None, flags: list[int]) -> _File:
         return _File(self._faults, name, flags)
+
+    def xGetLastError(self) -> tuple[int, str]:
+        return (errno.EDQUOT, "") if self._faults.action == "quota" else super().xGetLastError()
 
 
 @contextlib.contextmanager

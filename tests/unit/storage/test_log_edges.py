@@ -171,6 +171,30 @@ def test_a_writer_syncs_the_wal_that_it_finds_and_uses_its_options(tmp_path):
         reader.close()
 
 
+def test_an_exhausted_quota_is_still_a_full_disk_after_the_log_is_closed(tmp_path):
+    with faulty() as faults:
+        with opened(tmp_path, vfs="faulty") as (log, _):
+            faults.arm("write", "transactions.db-wal", "quota")
+            with pytest.raises(apsw.IOError) as caught:
+                log.open_incarnation()
+        assert database.is_full(caught.value)
+
+
+def test_an_exhausted_quota_at_the_creation_of_a_log_is_a_full_disk(tmp_path):
+    path = tmp_path / "transactions.db"
+    with (
+        faulty() as faults,
+        closing(database.open_writer(path, synchronous="OFF", cache_bytes=0)) as other,
+    ):
+        other.execute("CREATE TABLE other (x)")  # so the next write is that of the log's tables
+        faults.arm("write", "transactions.db-wal", "quota")
+        with pytest.raises(apsw.IOError) as caught:
+            LogWriter(path, cache_bytes=MIB, vfs="faulty")
+        assert database.is_full(caught.value)
+        del caught
+        gc.collect()  # closes the connection of the failed writer
+
+
 def test_a_new_log_succeeds_a_lost_one_in_its_main_file(both):
     log, reader = both
     zxid, new = 3 * EPOCH + 9, replace(log.meta)
@@ -533,6 +557,14 @@ def test_a_failed_sync_of_a_value_file_is_no_full_disk(large, tmp_path, monkeypa
     monkeypatch.setattr(os, call, failing(errno.ENOSPC))
     with pytest.raises(OSError, match=f"Errno {errno.EIO}.*{tmp_path.name}"):
         large[0].append(rows(1, [100]))
+
+
+def test_without_an_inode_for_a_value_file_the_rows_hold_the_values(large, tmp_path, monkeypatch):
+    log, reader = large
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", failing(errno.ENOSPC))
+        log.append(written := rows(1, [100]))
+    assert (reader.body(1), value_files(tmp_path)) == (written[0][1], [])
 
 
 def test_a_failed_sync_of_a_removed_directory_is_reported_as_a_removal(
