@@ -27,6 +27,7 @@ from zkd.storage import database, formats, session_key
 from zkd.storage.engine import Engine
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
 from zkd.storage.files import END_SESSIONS_NAME, DirectoryLock, tree_path
+from zkd.storage.space.limits import read_limit
 from zkd.storage.space.manager import MEASURE_S, UNCHANGED_S
 from zkd.storage.space.survey import ArchiveSizes
 from zkd.storage.treefile.reader import TreeReader
@@ -206,6 +207,13 @@ def test_a_new_engine_has_done_nothing_yet(server):
     assert server.open({"archives": None}, **MEMBER).replayed == 0
 
 
+def test_a_start_uses_a_directory_that_another_program_creates_at_that_moment(server, monkeypatch):
+    real = os.mkdir
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "mkdir", lambda *arguments: [real(*arguments), real(*arguments)])
+        assert server.open().created
+
+
 def test_a_start_is_refused_for_its_directories(server, monkeypatch):
     assert refusal(server, must_exist=True) == (server.logs / "transactions.db", "data_removed")
     assert refusal(server, create_folders=False) == (server.data, "directory_missing")
@@ -272,6 +280,16 @@ def test_a_start_reports_the_progress_of_conversions(server, monkeypatch):
     assert steps
 
 
+def test_a_start_reports_that_it_is_checking_an_old_copy_of_the_tree_file(server):
+    path, steps = server.open().tree.path, []
+    server.write(), server.close(flushes=True)
+    old = path.read_bytes()
+    server.open(), server.write(2), server.close(flushes=True)
+    path.write_bytes(old)
+    assert server.open({"progress": lambda *counts: steps.append(counts)}).replayed == 2
+    assert steps[0] == (0, 2)
+
+
 def test_a_start_on_a_full_disk_tries_once_more_without_the_reserve(server, monkeypatch):
     server.open(), server.write(256), server.close()
     steps, failures, real = [], [], os.open
@@ -286,6 +304,7 @@ def test_a_start_on_a_full_disk_tries_once_more_without_the_reserve(server, monk
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.ENOSPC))
     engine = server.open({"progress": lambda *counts: steps.append(counts)}, begin=False)
     assert (len(failures), steps, engine.full) == (1, [(256, 256)], True)
+    assert read_limit(server.data) is not None, "the volume refuses the space that it calls free"
     with pytest.raises(DiskFull):
         server.open()
     assert len(failures) == 2, "without a reserve, there is no second attempt"
@@ -306,6 +325,13 @@ def test_a_full_disk_during_the_replay_releases_the_reserve_too(server, monkeypa
     engine.reserve.path.touch()
     with armed("recovery.replayed=eio"):
         assert refusal(server) == (server.logs, "cannot_open")
+
+
+def test_an_exhausted_quota_during_the_replay_releases_the_reserve_too(server):
+    server.open(), server.write(3), server.close()
+    server.faults.arm("write", "tree-1.db-wal", "quota")
+    assert server.open(vfs="faulty", configuration="servers").replayed == 3
+    assert server.faults.hits > 1
 
 
 def test_a_start_stores_the_settings_the_configuration_and_a_digest_durably(server, monkeypatch):
@@ -351,6 +377,13 @@ def test_a_replay_is_long_from_10000_transactions_or_16_mb(server, count, size, 
     engine = restarted_member(server, count, size)
     engine.commit(1)
     assert (engine.work(0.0), engine.tree.taken) == (False, 0 if is_long else 1)
+
+
+def test_a_long_replay_is_not_delayed_for_a_fuzzy_tree(server):
+    restarted_member(server, 10_000, 36).tree.set_fuzzy(1)
+    engine = server.open(**MEMBER)
+    engine.commit(1), engine.work(0.0)
+    assert engine.tree.taken == 1
 
 
 @pytest.mark.parametrize("end", ["delay", "interval", "request", "rows", "snapshot"])
@@ -523,6 +556,48 @@ def test_a_snapshot_that_is_not_installed_is_removed_by_the_next_incarnation(ser
     assert engine.open_incarnation() == 4
 
 
+def test_an_exhausted_quota_at_the_installation_of_a_snapshot_is_a_full_disk(server):
+    engine = server.open(vfs="faulty", **MEMBER)
+    server.next_tree(Model(), 5)
+    server.faults.arm("write", "tree-2.db-wal", "quota")
+    with pytest.raises(LogFull, match=os.strerror(errno.EDQUOT)):
+        engine.switch_generation(5, fuzzy_upto=6)
+    assert (engine.generation, engine.dead) == (1, "")
+
+
+def offered_tree(server, path):
+    """Restart a member whose 130 znodes are only in its log. A leader's snapshot has `path`."""
+    server.open(**MEMBER), server.write(130)
+    engine = server.open(**MEMBER)
+    engine.commit(130)
+    (leaders := Model()).create(path)
+    server.next_tree(leaders, 200)
+    return engine
+
+
+@pytest.mark.parametrize(("path", "is_unrelated"), [("/0", False), ("/other", True)])
+def test_a_leaders_snapshot_is_compared_with_znodes_that_are_only_in_the_log(
+    server, monkeypatch, path, is_unrelated
+):
+    engine, beats, ticks = offered_tree(server, path), [], iter(range(10**6))
+    monkeypatch.setattr(time, "monotonic", lambda: next(ticks))
+    assert engine.is_next_tree_unrelated(lambda: beats.append(engine.tree.taken)) is is_unrelated
+    assert beats == [64, 128, 130]
+    engine.append([Model(zxid=130).error()]), engine.commit(131)
+    assert engine.is_next_tree_unrelated(pytest.fail) is is_unrelated
+    assert engine.tree_zxid == 130, "a tree file with znodes is compared without a replay"
+
+
+@pytest.mark.parametrize("damaged", ["log", "tree"])
+def test_damaged_data_is_no_reason_to_refuse_a_leaders_snapshot(server, damaged):
+    engine = offered_tree(server, "/other")
+    if damaged == "log":
+        engine.log.db.execute("UPDATE txn SET crc = crc + 1 WHERE zxid = 100")
+    else:
+        server.flush(), engine.tree.db.execute("UPDATE node SET data = x'01' WHERE name = '0'")
+    assert engine.is_next_tree_unrelated(lambda: None) is False
+
+
 def test_the_old_tree_is_removed_only_after_the_switch(server):
     engine = server.open(**MEMBER)
     server.next_tree(Model(), 5)
@@ -577,6 +652,16 @@ def test_a_full_disk_suspends_writes_until_more_than_the_reserve_is_free(server,
     server.free += 1
     engine.open_incarnation()
     assert (engine.full, engine.reserve.held, server.write()) == (False, True, 2)
+
+
+def test_an_exhausted_quota_suspends_writes_and_the_volumes_are_measured_at_once(server):
+    engine = server.open(vfs="faulty")
+    server.work(), server.faults.arm("write", "transactions.db-wal", "quota")
+    with pytest.raises(LogFull, match=os.strerror(errno.EDQUOT)):
+        server.write()
+    before = server.measurements
+    engine.work(0.0)
+    assert (engine.full, engine.dead, server.measurements) == (True, "", before + 1)
 
 
 def test_a_full_disk_at_a_flush_suspends_writes_and_the_next_incarnation_retries(server):
@@ -878,6 +963,26 @@ def test_work_does_nothing_before_the_time_that_the_engine_has_named(server, see
     assert slept > 300
 
 
+def test_an_engine_whose_log_exceeds_its_share_sleeps_until_the_flush(server):
+    server.free = 12 * MIB
+    engine = server.open(log_values_threshold=0, **MEMBER)
+    server.write(1, 4 * MIB), server.work()
+    assert engine.keeper.awaits_flush(engine.tree_zxid)
+    assert engine.work_at() > server.now
+
+
+def test_an_idle_member_wakes_when_the_delay_of_a_long_replay_ends(server):
+    engine, began = restarted_member(server, 10_000, 36, flush_interval_s=3.125), server.now
+    engine.commit(2), server.work()
+    for _ in range(100):
+        server.now = max(server.now, engine.work_at())
+        if not engine.stays_idle(server.now):
+            server.work()
+        if engine.tree.taken:
+            break
+    assert (engine.tree.taken, server.now) == (2, began + 3.125)
+
+
 def test_an_idle_engine_measures_again_only_if_the_result_can_differ(server):
     engine = server.open()
 
@@ -896,6 +1001,11 @@ def test_an_idle_engine_measures_again_only_if_the_result_can_differ(server):
         assert [stays_idle(), stays_idle()] == [change == -MIB, True]
     engine.learners_need_above = 0
     assert [stays_idle(), stays_idle()] == [False, True]
+    server.write(), server.flush()
+    server.now += MEASURE_S
+    engine.keeper.weigh(engine.needed_above)
+    assert not engine.stays_idle(server.now), "the engine's own files have changed"
+    server.work()
     engine.space.is_ordered = True
     assert not stays_idle()
 
