@@ -13,6 +13,7 @@ from zkd.tree import acl as acls
 from zkd.tree import rewrite
 from zkd.tree.ephemeral import CONTAINER_OWNER as CONTAINER
 from zkd.tree.ephemeral import ttl_owner
+from zkd.tree.paths import OBSERVERS
 from zkd.tree.rewrite import delete, set_acl, set_counter, set_data
 from zkd.tree.settings import TreeSettings
 
@@ -100,6 +101,12 @@ CASES = {
         dict.fromkeys(("/zookeeper/config", STATS, f"{STATS}x", "/a/zookeeper_stats"), PLAIN),
         dict.fromkeys(("/zookeeper/config", STATS, f"{STATS}x", "/a/zookeeper_stats"), node(b"1")),
         [set_data("/a/zookeeper_stats", b"1", 0), set_data(f"{STATS}x", b"1", 0)],
+    ),
+    "the list of observers is neither deleted, changed nor created": case(
+        dict.fromkeys(("/zookeeper", OBSERVERS, f"{OBSERVERS}/4", f"{OBSERVERS}/5"), PLAIN),
+        dict.fromkeys(("/zookeeper", OBSERVERS, f"{OBSERVERS}/6"), PLAIN)
+        | {f"{OBSERVERS}/5": node(b"1")},
+        [],
     ),
     "data and ACL change in an order that shows nothing": case(
         {
