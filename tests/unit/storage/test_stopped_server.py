@@ -68,7 +68,10 @@ class Server(Files):
                 yield self.past
 
         return SimpleNamespace(
-            snapshot=snapshot, from_backup=from_backup, opened=opened, find_config=None
+            snapshot=snapshot,
+            from_backup=from_backup,
+            opened=opened,
+            find_config=lambda: self.config,
         )
 
     def preview(self, source, existing, *, other_ensemble=False, **wishes):
@@ -83,6 +86,7 @@ def server(tmp_path, monkeypatch):
     made = Server(tmp_path)
 
     def native_file(path, find_config, settings):
+        assert find_config() is made.config, "it names the plugins that may read the snapshot"
         assert settings == tree_settings(made.config)
         return nullcontext(path)
 
