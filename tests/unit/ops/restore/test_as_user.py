@@ -185,6 +185,17 @@ def test_the_writes_are_client_requests_for_the_versions_that_the_plan_has_seen(
     assert write.body == wire.set_acl("/a", wanted, 2**31 - 1)
 
 
+def test_overridden_znodes_are_set_or_deleted_in_any_version():
+    present = dict.fromkeys(["/a", "/b", "/y", "/z"], node(version=4))
+    plan = reduced(present, {"/a": OTHER, "/b": OTHER}, overridden={"/a", "/z"})
+    assert {write.path: write.body for write in plan.writes} == {
+        "/a": wire.set_data("/a", b"other", -1),
+        "/b": wire.set_data("/b", b"other", 4),
+        "/y": wire.versioned("/y", 4),
+        "/z": wire.versioned("/z", -1),
+    }
+
+
 def test_counters_reach_their_past_values_except_in_an_empty_container():
     present = {"/": node(counter=3), "/a": node(counter=3)}
     past = {"/": node(counter=6), "/a": node(counter=5), "/a/x": PLAIN, "/b": node(counter=1)}
@@ -224,3 +235,15 @@ def test_the_names_of_deleted_znodes_need_the_past_of_their_parent():
     assert {step.path for step in named} == {"/secret", "/held"}
     hidden = reduced({}, past, deleted=lambda *_: False, past_rule=lambda *_: False).steps
     assert hidden == [Step("skip", "/", "hidden_children")]
+
+
+def test_the_past_of_a_parent_is_judged_by_the_acl_that_it_had():
+    def names_ann(path, acl):
+        return (1, "digest", "ann") in acls.parse(acl)
+
+    present = {"/a": node(reader="ann"), "/b": PLAIN}
+    plan = reduced(present, present | {"/a/lock": HELD, "/b/lock": HELD}, past_rule=names_ann)
+    assert plan.steps == [
+        Step("skip", "/a/lock", "ephemeral"),
+        Step("skip", "/b", "hidden_children"),
+    ]
