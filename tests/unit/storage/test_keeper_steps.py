@@ -5,6 +5,8 @@ test_log_size.py and test_space.py run the keeper on real files.
 
 from __future__ import annotations
 
+import errno
+import math
 from concurrent.futures import Future
 from contextlib import contextmanager
 from importlib.util import module_from_spec, spec_from_file_location
@@ -323,6 +325,13 @@ def test_a_close_empties_the_wal_unless_a_step_has_failed(log):
     assert log.taken() == ["shutdown"]
 
 
+def test_a_close_empties_the_wal_after_a_step_has_met_an_exhausted_quota(log):
+    keeper, log.system_errno = log.keep(), errno.EDQUOT
+    log.at(32), log.job.set_exception(apsw.exception_for(apsw.SQLITE_IOERR_WRITE))
+    keeper.finish()
+    assert log.taken() == ["shutdown", "empty"]
+
+
 # ---- the purge
 
 
@@ -505,3 +514,45 @@ def test_pages_do_not_move_into_a_long_wal_unless_only_that_can_free_the_disk(lo
     assert log.shrink() == (False, CUT)
     keeper.pages.due, log.wal_frames, log.now = 1, 2, 0.0
     assert (log.shrink(), log.shrink()) == ((True, release), (False, CUT))
+
+
+def test_a_cut_of_the_wal_hides_no_error_but_a_full_disk(log):
+    log.keep(), log.limit(wal_bytes=2 * LARGE)
+    log.error = apsw.IOError
+    with pytest.raises(apsw.IOError):
+        log.shrink()
+
+
+# ---- an idle keeper
+
+
+def test_the_keeper_does_not_sleep_until_a_checkpoint_has_ended(log):
+    keeper = log.keep()
+    assert keeper.work_at(0) == math.inf
+    log.wal_frames = 32
+    assert keeper.work_at(0) == 0
+    assert (log.at(32), log.at(5), keeper.work_at(0)) == ([START], [], 0), "the WAL has restarted"
+    assert (log.at(5, 32), keeper.work_at(0)) == ([], math.inf)
+
+
+def test_the_keeper_does_not_sleep_until_a_purge_has_ended(log):
+    keeper = log.keep(2000, log_retain=100)
+    for due in (0, 0, math.inf):
+        log.purged(True), keeper.weigh(LARGE)
+        assert keeper.work_at(LARGE) == due
+        log.now += 0.25
+    assert keeper.rows == 100
+
+
+def test_a_log_above_its_share_wakes_the_keeper_once_the_tree_file_has_its_rows(log):
+    keeper = log.keep(100)
+    log.limit(500, 8)
+    assert (keeper.work_at(0), keeper.work_at(1)) == (math.inf, 0)
+
+
+def test_the_keeper_wakes_to_measure_the_log_only_after_a_change(log):
+    keeper = log.keep()
+    keeper.weigh(0), log.append(1), keeper.weigh(0)
+    log.now = keeper.work_at(0)
+    keeper.weigh(0)
+    assert (log.now, keeper.used_bytes, keeper.work_at(0)) == (0.25, 10, math.inf)
