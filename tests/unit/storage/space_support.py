@@ -94,6 +94,10 @@ class Server:
         self.manager.measure(self.keeper, self.tree)
         return self.manager
 
+    def confirms(self, after_s=1.0):
+        self.now += after_s
+        return self.manager.confirm(self.now)
+
     def room(self):
         return self.measure().room_bytes / MIB
 
@@ -113,6 +117,7 @@ class Server:
         )
 
     def statvfs(self, path):
+        self.stat(path)
         free = self.free(self.devices[str(path)]) // BLOCK
         return SimpleNamespace(f_blocks=self.total * MIB // BLOCK, f_bavail=free, f_frsize=BLOCK)
 

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.storage.space_support import TREE, Server
+from tests.unit.storage.space_support import LOG, TREE, Server
 from zkd import config as configuration
 from zkd.ops.archive.recording import limits_of
 from zkd.ops.local import purging
@@ -64,7 +64,7 @@ def _server(tmp_path, monkeypatch):
 
 
 def test_a_limit_begins_with_a_refused_write_and_follows_the_quota(server, tmp_path):
-    assert server.limit() is None
+    assert (server.measure().limited, server.tests) == ({}, 0)
     assert server.limit(is_refused=True) == 128
     assert read_limit(tmp_path) == 128 * MIB
     server.quota, server.manager.is_waiting = 150, True
@@ -90,15 +90,26 @@ def test_a_start_tests_the_recorded_limit(server, tmp_path, quota, limit):
     assert server.limit() == limit
 
 
-@pytest.mark.parametrize("quota", [128, 2000])
-def test_an_archive_is_deleted_only_for_a_limit_that_was_just_confirmed(server, quota):
+def test_the_volume_of_the_log_has_a_limit_of_its_own(server, tmp_path):
+    (folder := tmp_path / "log").mkdir()
+    (folder / LIMIT_NAME).write_text(f"{18 * MIB}\n")
+    server.keeper.path, server.devices[str(folder)] = folder / "log.db", 2
+    server.files[str(server.keeper.path)] = server.files.pop(LOG)
+    assert list(server.measure().limited) == [folder]
+
+
+@pytest.mark.parametrize("kind", ["spare", "precious"])
+@pytest.mark.parametrize("quota", [122, 2000])
+def test_an_archive_is_deleted_only_for_a_limit_that_was_just_confirmed(server, quota, kind):
+    server.history.has(**{kind: 100})
+    server.quota = 122
     server.limit(is_refused=True)
     server.quota, server.tree.busy, server.tests = quota, True, 0
     server.limit(URGENT_S, appended=4 * MIB)
     assert (server.lost(), server.tests) == ({}, 0)
     server.tree.busy = False
     server.limit(0.0, appended=4 * MIB)
-    assert list(server.lost()) == (["history"] if quota == 128 else [])
+    assert list(server.lost()) == (["history"] if quota == 122 else [])
 
 
 def test_a_limit_is_not_tested_while_it_leaves_room(server):
@@ -108,6 +119,14 @@ def test_a_limit_is_not_tested_while_it_leaves_room(server):
     for _ in range(3):
         assert server.limit(ROUTINE_S, appended=MIB) == 128
     assert server.tests == 0
+
+
+def test_the_free_space_that_a_volume_shows_confirms_nothing_under_a_limit(server):
+    server.limit(is_refused=True)
+    server.history.has()
+    server.leave(100)  # less than the quota leaves
+    assert server.limit() == 128
+    assert not server.confirms()
 
 
 def test_a_limit_that_leaves_no_room_for_a_snapshot_is_tested(server):

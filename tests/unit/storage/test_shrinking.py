@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+import errno
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import apsw
@@ -16,12 +17,17 @@ BATCH, LARGE = PAGES_AT_ONCE * PAGE, 1 << 40
 FREE = FREE_BYTES_MIN + 2 * BATCH
 
 
+class Connection(apsw.Connection):
+    system_errno = 0
+    """A test sets the cause of a failed write."""
+
+
 class File:
     """A database with one row, and FREE bytes in free pages. Each statement takes `delay_s`."""
 
     def __init__(self, path):
         self.path, self.now, self.delay_s, self.errors, self.seen = path, 0.0, 0.0, {}, []
-        self.db = apsw.Connection(str(path))
+        self.db = Connection(str(path))
 
     def make(self, auto_vacuum="INCREMENTAL", free=FREE):
         self.db.execute(
@@ -143,6 +149,17 @@ def test_a_full_disk_or_damage_postpones_the_work(file, error, pause_s):
     file.assert_shrunk_by(0)
     assert (pages.due, file.db.in_transaction) == (0, False)
     assert (file.due(4.9 + pause_s), file.due(5 + pause_s)) == (0, FREE)
+
+
+@pytest.mark.parametrize("number", [errno.EDQUOT, errno.EIO])
+def test_a_failed_write_is_an_error_unless_a_quota_has_caused_it(file, number):
+    pages, error = file.make(), apsw.IOError()
+    error.extendedresult, file.db.system_errno = apsw.SQLITE_IOERR_WRITE, number
+    file.errors = {"COMMIT": error}
+    file.due()
+    with pytest.raises(apsw.IOError) if number == errno.EIO else nullcontext():
+        pages.release(LARGE, 1.0)
+    file.assert_shrunk_by(0)
 
 
 def test_a_small_file_of_an_earlier_release_is_rewritten_and_can_then_shrink(file, monkeypatch):

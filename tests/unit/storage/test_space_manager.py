@@ -5,6 +5,7 @@ test_space.py runs it on real volumes. Sizes are in MiB, unless they are multipl
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,6 +13,7 @@ import apsw
 import pytest
 
 from tests.unit.storage.space_support import (
+    BLOCK,
     HISTORY,
     RESERVE,
     SNAPSHOTS,
@@ -21,8 +23,9 @@ from tests.unit.storage.space_support import (
 from zkd.storage.space import manager as managing
 from zkd.storage.space import survey as surveying
 from zkd.storage.space.giving_up import CALM_S
-from zkd.storage.space.manager import HURRIED_S, MEASURE_BYTES, MEASURE_S, WAIT_MAX_S
+from zkd.storage.space.manager import HURRIED_S, MEASURE_BYTES, MEASURE_S, UNCHANGED_S, WAIT_MAX_S
 from zkd.storage.space.rule import MIB, UNLIMITED, VolumeUsage, divide
+from zkd.storage.space.shrinking import FREE_BYTES_MIN
 
 
 @pytest.fixture(name="server")
@@ -37,10 +40,12 @@ def shares(rule, **sizes):
 
 
 def test_nothing_is_allowed_or_asked_for_before_the_first_measurement(server):
+    assert not server.confirms()
     server.tree.busy = server.tree.is_cutting = True
     manager = server.measure()
     assert (manager.room_bytes, manager.room_after, manager.usable) == (0, (0, 0), {})
     assert (manager.is_short, manager.is_behind, manager.measure_bytes) == (False, False, 0)
+    assert manager.limited == {}
 
 
 def test_a_survey_assigns_every_file_to_its_volume(server):
@@ -237,6 +242,58 @@ def test_free_pages_are_returned_at_once_only_on_a_tight_volume(server, free, st
     assert (server.tree.at_once, server.keeper.at_once) == (at_once, False)
 
 
+def test_the_measurement_of_an_idle_server_stays_valid_for_a_while(server):
+    server.measure()
+    assert server.confirms(UNCHANGED_S - 1)
+    assert server.manager.measure_at == server.now + MEASURE_S
+    assert not server.confirms(1)
+
+
+@pytest.mark.parametrize("device", [1, 2])
+def test_a_measurement_is_valid_until_a_thousandth_of_the_spare_room_comes_or_goes(server, device):
+    server.devices |= {"/log": 2, SNAPSHOTS: 2}
+    server.history.has(spare=100)
+    server.snapshots.has(spare=50)
+    server.leave(RESERVE + 1000 + 50)  # the tree's room also has the history's 100
+    server.measure()
+    before = server.foreign[device]
+    for taken in (MIB, -MIB, MIB + BLOCK, -MIB - BLOCK):
+        server.foreign[device] = before + taken
+        assert server.confirms(0) == (abs(taken) == MIB)
+
+
+@pytest.mark.parametrize("writer", ["tree", "keeper"])
+def test_a_server_is_measured_again_while_a_file_has_work_or_pages_to_return(server, writer):
+    file = getattr(server, writer)
+    for file.busy, file.pages.free, is_valid in [
+        (False, FREE_BYTES_MIN - BLOCK, True),
+        (False, FREE_BYTES_MIN, False),
+        (True, 0, False),
+    ]:
+        server.measure()
+        assert server.confirms() == is_valid
+
+
+@pytest.mark.parametrize("cause", ["archives", "flush", "waiting"])
+def test_a_server_is_measured_again_while_it_is_short_of_space(server, cause):
+    if cause == "archives":  # they have all the room that is left
+        server.devices["/log"] = 2
+        server.history.has(spare=1000)
+        server.leave(RESERVE)
+    server.keeper.needs_flush, server.manager.is_waiting = cause == "flush", cause == "waiting"
+    server.measure()
+    assert not server.confirms()
+
+
+def test_an_order_or_a_removed_directory_needs_a_new_measurement(server):
+    server.measure().is_ordered = True
+    assert not server.confirms()
+    server.measure()
+    assert server.confirms()
+    del server.devices["/data"]
+    assert not server.confirms()
+
+
 def test_a_file_that_is_shrinking_is_no_order(server):
     server.tree.is_shrinking = True
     assert not server.measure().is_ordered
@@ -391,3 +448,20 @@ def test_on_a_full_disk_each_file_is_settled_once_the_other_has_made_room(server
     server.manager.is_ordered = is_ordered
     server.manager.settle(server.keeper, server.tree)
     assert (turns, server.lost()) == ([], {} if is_ordered else {"free_pages": 2})
+
+
+@pytest.mark.parametrize("writer", ["tree", "keeper"])
+def test_an_exhausted_quota_does_not_fail_the_settling_but_a_broken_disk_does(server, writer):
+    def fail(*_, **__):
+        error = apsw.IOError()
+        error.extendedresult = apsw.SQLITE_IOERR_WRITE
+        raise error
+
+    server.tree.settle = server.keeper.shrink = lambda *_, **__: False
+    file = getattr(server, writer)
+    file.settle = file.shrink = fail
+    file.db = SimpleNamespace(system_errno=errno.EDQUOT)
+    server.manager.settle(server.keeper, server.tree)
+    file.db.system_errno = errno.EIO
+    with pytest.raises(apsw.IOError):
+        server.manager.settle(server.keeper, server.tree)
