@@ -28,6 +28,7 @@ from tests.faults.zab.rows import Rows
 from tests.harness.trees import encode_txn
 from zkd.base.jute import records, txn
 from zkd.base.jute.protocol import Op
+from zkd.base.session_key import SessionKey
 from zkd.config.servers import OBSERVER, PARTICIPANT
 from zkd.zab import outputs as o
 from zkd.zab import reconfiguration
@@ -227,6 +228,28 @@ def test_only_an_identity_that_is_not_final_is_replaced():
     assert Stepped(1, identity=replace(FINAL, floor=9)).state.highest_epoch == 9
 
 
+def test_only_a_final_identity_is_stored_as_unanimous_and_only_when_that_changes():
+    everywhere = replace(FINAL, unanimous=True)
+    for own, unanimous, after in [
+        (None, True, None),
+        (PROVISIONAL, True, PROVISIONAL),
+        (FINAL, False, FINAL),
+        (FINAL, True, everywhere),
+        (everywhere, True, everywhere),
+        (everywhere, False, FINAL),
+    ]:
+        server = Stepped(1, identity=own)
+        outputs = server.do(server.state.set_unanimous, unanimous)
+        assert (outputs, server.state.identity) == ([o.SaveIdentity(after)] * (after != own), after)
+
+
+def test_a_session_key_is_stored_only_if_it_is_new_and_the_server_keeps_one():
+    key = SessionKey("1" * 64)
+    for own, stores in (None, False), (key, False), (SessionKey(), True):
+        server = Stepped(1, session_key=own)
+        assert server.do(server.state.keep_session_key, key) == [o.SaveSessionKey(key)] * stores
+
+
 def test_marks_are_valid_only_for_their_ensemble():
     for identity, owner, valid in (
         (FINAL, FINAL.id, True),
@@ -299,6 +322,23 @@ def test_clients_see_only_what_is_committed_and_durable():
     refused(state.truncated, OLD + 5)
     refused(state.positions.log, OLD + 4)
     refused(state.positions.log, OLD + 6)
+
+
+def test_a_server_that_delivers_ahead_shows_a_commit_before_it_has_stored_it():
+    server = Stepped(1, delivers_ahead=True)
+    state = server.state
+    assert state.positions.stored == OLD + 2
+    state.append(txns(OLD + 4, OLD + 5))
+    assert server.do(state.commit, OLD + 4) == [o.Committed(OLD + 4)]
+    assert state.positions.stored == OLD + 3
+    state.positions.log(OLD + 5)
+    assert state.positions.stored == OLD + 4
+
+
+def test_the_first_commit_of_an_empty_log_waits_for_the_disk_too():
+    server = Stepped(1, log=(), committed=0)
+    server.state.append(txns(OLD + 1))
+    assert server.do(server.state.commit, OLD + 1) == []
 
 
 def test_epochs_count_once_they_are_saved():
