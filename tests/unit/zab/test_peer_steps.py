@@ -26,19 +26,35 @@ from role_support import (
 )
 
 from tests.faults.zab.hand import ack_epoch, of
+from zkd.base.ensemble_identity import Extent
 from zkd.base.jute import quorum
-from zkd.base.jute.election import ABSENT, CALL, OVER, POLL, PRESENT, Doubt
+from zkd.base.jute.election import (
+    ABSENT,
+    ASK,
+    BACK,
+    CALL,
+    OUT,
+    OVER,
+    POLL,
+    PRESENT,
+    RESULT,
+    Doubt,
+    Trip,
+)
 from zkd.base.jute.neighbors import Stage, Status
-from zkd.base.jute.quorum import Kind, LearnerInfo
+from zkd.base.jute.quorum import BeatWaits, Kind, LearnerInfo
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.election import RETURN_POLLS
 from zkd.zab.electing.lists import Served, text_with
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState
 from zkd.zab.faults import DriverFault
 from zkd.zab.leading.handover import PROBES
 from zkd.zab.peer import ASKED_WITHIN_MS, RETIRES_EVERY_MS, QuorumPeer
 from zkd.zab.progress import DiskMarks
+from zkd.zab.sessions.resumption import TAKES_CLAIMS
 from zkd.zab.settings import ElectionSettings
+from zkd.zab.standing_aside import LATE, REFUSALS, UNREACHABLE
 
 LOOKING, FOLLOWING, LEADING, OBSERVING = ServerState
 MAIN, LAST = 10, OLD + 3
@@ -46,6 +62,7 @@ ENDED = [o.Warned(Text(), Text()), o.RoleChanged(LOOKING)]
 FOLLOWS = [o.RoleChanged(FOLLOWING, 3), o.Connect(3)]
 ZKD = {"identity": FINAL, "election": ElectionSettings(brief_ms=10)}
 BEATS = ZKD | {"heartbeat_timeout_ms": 1000}
+MEASURES = BEATS | {"measures_waits": True, "side_connections": True}
 MARKS = DiskMarks(FINAL.id, {2: OLD + 1})
 MARKED = ZKD | {"progress": MARKS}
 OLD_DISK = ZKD | {"progress": replace(MARKS, rolled_back=True)}
@@ -88,18 +105,18 @@ class Peer(Stepped):
         self.told(2, FOLLOWING, leader, **changes)
         return self.told(3, LEADING if leader == 3 else FOLLOWING, leader, **changes)
 
-    def discover(self):
+    def discover(self, epoch=NEW):
         if self.peer.role is None:
             self.elect()
         self.step(i.Connected(MAIN))
-        self.hear(MAIN, (Kind.LEADER_INFO, NEW))
+        self.hear(MAIN, (Kind.LEADER_INFO, epoch))
         self.save()
         return self
 
-    def follow(self, *packets):
-        self.discover().hear(MAIN, (Kind.DIFF, LAST), *packets, (Kind.NEW_LEADER, NEW))
+    def follow(self, *packets, epoch=NEW, offer=None):
+        self.discover(epoch).hear(MAIN, (Kind.DIFF, LAST), *packets, (Kind.NEW_LEADER, epoch))
         self.save()
-        self.last = self.hear(MAIN, (Kind.UP_TO_DATE, -1))
+        self.last = self.hear(MAIN, (Kind.UP_TO_DATE, -1, offer))
         assert self.peer.serving
         return self
 
@@ -176,6 +193,13 @@ def test_what_the_driver_reads_in_each_role():
         assert not peer.has_synced(configuration(0, (7,)))
         if not peer.serving:
             assert server.step(i.HandOver()) == [o.HandOverRefused(Text())]
+
+
+def test_only_a_serving_follower_may_claim_and_only_if_its_leader_takes_claims():
+    offer = b"side" + TAKES_CLAIMS
+    assert Peer().follow(offer=offer).peer.may_claim()
+    for server in Peer(), elected(3), Peer().lead(), Peer().follow(), Peer(4).follow(offer=offer):
+        assert not server.peer.may_claim()
 
 
 def test_without_a_role_late_inputs_are_ignored_and_requests_are_faults():
@@ -312,6 +336,18 @@ def test_a_notification_has_the_identity_and_the_mark_of_its_recipient():
         assert Peer(**changes).first == [o.Notify(2, said), o.Notify(3, replace(said, mark=0))]
 
 
+def test_a_notification_has_the_extent_of_the_tree():
+    server = Peer(**ZKD)
+    server.peer.extent = extent = Extent(7, 9)
+    assert [one.notification.extent for one in server.wait(200)] == [extent, extent]
+
+
+def test_an_empty_voter_that_awaits_the_observers_notifies_them():
+    settings = ElectionSettings(observer_polls=1)
+    server = Peer(identity=NO_ID, current_epoch=0, election=settings)
+    assert [one.to_sid for one in server.first] == [2, 3, 4, 5]
+
+
 def test_only_a_server_with_an_identity_knows_that_it_is_empty():
     for identity, epoch, votes in (None, 0, True), (NO_ID, 0, False), (NO_ID, 1, True):
         server = Peer(identity=identity, current_epoch=epoch)
@@ -440,6 +476,7 @@ def test_learners_agree_on_an_id_if_their_leader_has_none():
     [
         ({}, {}, True),
         ({"identity": PROVISIONAL}, {"identity": FOREIGN}, True),
+        ({"identity": PROVISIONAL}, {"identity": replace(FOREIGN, unanimous=True)}, False),
         ({}, {"mark": LAST}, False),
         ({}, {"identity": None}, False),
         ({}, {"identity": NO_ID}, False),
@@ -482,6 +519,15 @@ def test_a_server_with_an_old_disk_votes_in_a_later_round_once_all_voters_are_pr
     server = elected(3, **OLD_DISK)
     server.told(2, round=7)
     assert brief(server.step(i.ConnectFailed("refused"))) == ENDED + search(2)
+
+
+def test_a_server_with_an_old_disk_ignores_no_candidate_for_the_lack_of_an_id():
+    for disk, favorite in (MARKED, 2), (OLD_DISK, 3):
+        server = Peer(**disk)
+        for _ in range(2):  # the old disk votes only after it has heard both
+            server.told(2, leader=2)
+            server.told(3, identity=None, zxid=LAST + 1)
+        assert server.peer.election.favorite == favorite
 
 
 def test_an_old_disk_follows_without_all_voters_only_if_the_leader_has_marks():
@@ -722,3 +768,159 @@ def test_an_outvoted_leader_removes_its_uncommitted_proposal_and_halts():
             assert outputs == [o.Truncate(NEW + 1)]
             outputs = server.step(i.Truncated(NEW + 1))
         assert outputs == [o.Halt(Text(), True)]
+
+
+# ---- standing aside
+
+SIDE = 100
+"""A side connection has this number plus the ID of the server at its other end."""
+LATER = 3 << 32
+
+
+def candidates(outputs):
+    return {one.notification.leader for one in of(outputs, o.Notify)}
+
+
+def after_the_role(server):
+    """End a learner's role, and return whom the server proposes in the next election."""
+    event = i.Disconnected(MAIN) if server.peer.serving else i.ConnectFailed("refused")
+    return candidates(server.step(event))
+
+
+def call(server, kind=CALL):
+    """Server 2 says for two seconds that it cannot connect to server 1."""
+    outputs = server.step(*[i.Doubted(2, Doubt(kind, 1, 0, 0))] * 10)
+    return without(outputs, o.SendDoubt)
+
+
+def unreachable():
+    server = elected(1, **MEASURES)
+    server.last = call(server)
+    return server
+
+
+def test_a_leader_that_its_voters_cannot_reach_resigns_and_is_no_candidate():
+    ended = [o.Warned(Text(), UNREACHABLE), o.RoleChanged(LOOKING)]
+    assert brief(unreachable().last) == ended + search(2, leader=NOBODY)
+    assert call(elected(1, **BEATS)) == call(elected(1, **MEASURES), PRESENT) == []
+    assert call(Peer(**MEASURES)) == []
+
+
+def test_a_leader_that_has_served_stays_a_candidate_unless_it_was_deposed():
+    server = Peer(**MEASURES).lead()
+    assert candidates(server.step(i.Doubted(2, Doubt(OVER, 1, 2, 0)))) == {NOBODY}
+    server = Peer(**MEASURES).lead()
+    assert candidates(server.wait(SYNC_LIMIT + 1)) == {1}
+
+
+def test_a_failed_leader_is_a_candidate_again_once_it_has_served_or_stood():
+    server = unreachable()
+    server.elect()
+    assert after_the_role(server) == {NOBODY}
+    assert after_the_role(unreachable().follow()) == {1}
+    server = unreachable()
+    for _ in range(RETURN_POLLS):
+        server.wait(SYNC_LIMIT)
+    server.elect()
+    assert after_the_role(server) == {1}
+
+
+def beat(server, sid, *, aside=False):
+    data = quorum.beat(-1, False, BeatWaits(0, 0, aside))
+    return server.hear(SIDE + sid, (Kind.BEAT, 0, data))
+
+
+def with_heartbeats(aside=(), **changes):
+    """A leader whose followers measure their waits. Those in `aside` have been late leaders."""
+    server = Peer(**MEASURES).lead(**changes)
+    for sid, handler in list(server.peer.role.handlers.items()):
+        server.step(i.Accepted(SIDE + sid))
+        server.hear(SIDE + sid, (Kind.SIDE, 0, handler.side_offer()))
+        beat(server, sid, aside=sid in aside)
+    return server
+
+
+def beating(server, ticks):
+    """The outputs of ticks in which a leader gets heartbeats, and nothing else."""
+    outputs = []
+    for _ in range(ticks):
+        outputs += beat(server, 2) + beat(server, 3) + server.wait(200)
+    return outputs
+
+
+def compare(server, trip_ms=1):
+    """Let a leader's pings wait until it asks its followers, and give it their answer."""
+    (asked,) = of(beating(server, 12), o.SendTrip)
+    assert (asked.to_sid, asked.trip[:2]) == (2, (ASK, 3))
+    return server.step(i.TripArrived(2, Trip(RESULT, 3, asked.trip.asked_ms, trip_ms)))
+
+
+def stood_aside():
+    server = with_heartbeats()
+    compare(server)
+    assert appointed(server, 2)
+    return server
+
+
+def test_a_late_leader_hands_over_only_if_its_followers_are_much_faster():
+    assert compare(with_heartbeats(), trip_ms=1000) == []
+    server = with_heartbeats(**HEIR_3)
+    assert len(of(compare(server), o.StoodAside)) == 1
+    assert appointed(server, 3) == {(3, 2)}
+    assert candidates(server.wait(200)) == {NOBODY}
+
+
+def test_a_late_leader_that_cannot_hand_over_announces_the_end_of_its_epoch():
+    server, over = with_heartbeats(), Doubt(OVER, 1, 2, 0)
+    compare(server)
+    outputs = beating(server, 12)
+    assert o.Warned(Text(), LATE) in outputs
+    assert of(outputs, o.SendDoubt) == [o.SendDoubt(2, over), o.SendDoubt(3, over)]
+
+
+def test_a_follower_that_measures_its_waits_returns_the_trips_of_voters():
+    trip = Trip(OUT, 3, 7, 9)
+    for settings, sid, returns in (MEASURES, 2, True), (MEASURES, 4, False), (BEATS, 2, False):
+        outputs = Peer(**settings).follow().step(i.TripArrived(sid, trip))
+        assert outputs == [o.SendTrip(sid, trip._replace(kind=BACK))] * returns
+
+
+def test_a_late_leader_tells_its_successor_that_it_stands_aside():
+    server = stood_aside().follow(epoch=LATER, offer=b"side")
+    server.step(i.Connected(SIDE + 3))
+    outputs = [output for _ in range(2) for output in beat(server, 3) + server.wait(200)]
+    beats = [one for one in of(outputs, tuple) if one[1] == Kind.BEAT]
+    assert quorum.read_beat_waits(beats[-1][3]).aside
+
+
+def test_a_leader_names_a_follower_that_stands_aside_only_if_it_has_no_other_heir():
+    for aside, changes, successor in ({2}, {}, 3), ({3}, {}, 2), ({3}, HEIR_3, 3):
+        server = with_heartbeats(aside, **changes)
+        server.step(i.HandOver(stays=False))
+        assert appointed(server, successor) == {(successor, 2)}
+
+
+def test_a_late_leader_that_stood_only_to_be_admitted_still_stands_aside():
+    server = stood_aside()
+    for _ in range(REFUSALS):
+        server.elect()
+        proposed = after_the_role(server)
+    assert proposed == {1}
+    server.follow(epoch=LATER).appoint(2)
+    assert after_the_role(server) == {NOBODY}
+
+
+def test_a_late_leader_that_is_appointed_no_longer_stands_aside():
+    server = stood_aside().follow(epoch=LATER)
+    server.appoint(1)
+    server.wait(SYNC_LIMIT + 1)
+    assert after_the_role(server.follow(epoch=LATER + OLD)) == {1}
+
+
+def test_the_lateness_of_a_follower_ends_with_its_role():
+    server = Peer(**MEASURES).follow(offer=b"side")
+    for _ in range(8):
+        server.step(i.Receiving(MAIN), i.Tick(), after_ms=TICK)
+    assert server.peer.waits.late
+    after_the_role(server)
+    assert not server.peer.waits.late
