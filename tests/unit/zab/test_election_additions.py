@@ -18,7 +18,7 @@ from election_support import (
     sent,
     settled,
 )
-from role_support import FINAL, FOREIGN, NO_ID, Text
+from role_support import FINAL, FOREIGN, NO_ID, Text, weighted
 
 from zkd.zab.electing.election import (
     ANSWERS_A_POLL,
@@ -34,6 +34,7 @@ from zkd.zab.electing.election import (
 )
 from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE
 from zkd.zab.electing.lists import Served, text_with
+from zkd.zab.electing.origins import EXCLUSIVE_POLLS
 from zkd.zab.electing.votes import NOBODY, Notification, Vote
 from zkd.zab.outputs import ConnectAll, Notify
 from zkd.zab.settings import ElectionSettings
@@ -41,7 +42,8 @@ from zkd.zab.settings import ElectionSettings
 BRIEF, FINALIZE, POLL = 20, 150, 200
 SETTINGS = ElectionSettings(POLL, 60_000, FINALIZE, BRIEF, True)
 PLAIN = replace(SETTINGS, brief_ms=None)
-JOINS = replace(SETTINGS, joins=True)
+JOINS, FOUNDS = replace(SETTINGS, joins=True), replace(SETTINGS, founds=True)
+UNANIMOUS = replace(FINAL, unanimous=True)
 SEVEN, OBSERVED = members(range(1, 8)), members((2, 3, 4, 5, 6), (1,))
 EMPTY = {"zxid": 0, "epoch": 0, "empty": True}
 
@@ -49,15 +51,17 @@ EMPTY = {"zxid": 0, "epoch": 0, "empty": True}
 class Voting:
     """Server 1 looks for a leader in round 1 since time 0, with zxid 5 in epoch 1."""
 
-    def __init__(self, config=THREE, *, settings=SETTINGS, lists=(), zxid=5, epoch=1, **how):
-        self.election, self.now = Election(1, config, None, settings, lists), 0
+    def __init__(
+        self, config=THREE, *, settings=SETTINGS, lists=(), zxid=5, epoch=1, own=FINAL, **how
+    ):
+        self.election, self.now, self.own = Election(1, config, None, settings, lists), 0, own
         self.start = lambda: self.election.start(zxid, epoch, self.now, **how)
         self.start()
 
     def hear(self, sid, notification, identity=FINAL, config=""):
         """`identity` is None for Apache ZooKeeper."""
         notification = replace(notification, identity=identity, config=config)
-        self.election.hear_identity(sid, notification, FINAL)
+        self.election.hear_identity(sid, notification, self.own)
         return self.election.received(sid, notification, self.now)
 
     def poll(self):
@@ -288,11 +292,18 @@ def test_an_unheard_candidate_may_have_served_by_any_member_list(candidate, awai
     assert voter.election.awaited() == awaited
 
 
+def test_a_candidate_that_names_no_member_list_has_served_by_those_of_this_server():
+    voter = Voting(lists=[Served(members((1, 2)), 1)], **EMPTY)
+    voter.hear(3, settled(FOLLOWING, 2))
+    assert sent(voter.hear(2, vote(2), None)) == voter.to_all(2, 1)
+
+
 @pytest.mark.parametrize(
     ("server", "theirs", "config", "founds"),
     [
         (EMPTY, looking(3, 0, 0), FIVE, True),
         (EMPTY, vote(3, 0), THREE, False),
+        (EMPTY | {"settings": FOUNDS}, vote(3, 0), THREE, False),
         (EMPTY, vote(NOBODY), THREE, False),
         ({}, vote(3, 0), FIVE, True),
         ({}, settled(FOLLOWING, 9), FIVE, False),
@@ -326,6 +337,194 @@ def test_a_joining_voter_follows_a_new_ensemble_once_that_has_an_epoch(epoch, re
     voter = Voting(settings=JOINS, **EMPTY)
     voter.hear(2, settled(FOLLOWING, 3, epoch=epoch))
     assert decided(voter.hear(3, settled(LEADING, 3, epoch=epoch))) == result
+
+
+def founding(theirs=None, **server):
+    """A voter without data, whose fellow voters agree on server 3. Server 4 observes."""
+    voter = Voting(members((1, 2, 3), (4,)), own=NO_ID, **EMPTY | server)
+    for sid in (2, 3):
+        voter.hear(sid, theirs or looking(3), NO_ID)
+    return voter
+
+
+@pytest.mark.parametrize(("zxid", "favorite"), [(0, None), (5, 3)])
+def test_a_joining_voter_founds_without_an_order_only_on_a_standalone_servers_data(zxid, favorite):
+    assert founding(looking(3, zxid), settings=JOINS).election.favorite == favorite
+
+
+@pytest.mark.parametrize(
+    ("server", "identity", "favorite"),
+    [
+        ({}, NO_ID, 3),
+        ({}, FINAL, None),
+        ({"settings": FOUNDS}, FINAL, 3),
+        ({"empty": False}, FINAL, 3),
+    ],
+)
+def test_an_observer_with_data_stops_a_founding_that_nobody_has_ordered(server, identity, favorite):
+    voter = founding(**server)
+    assert voter.election.favorite == 3
+    voter.hear(4, looking(NOBODY), identity)
+    assert voter.election.favorite == favorite
+
+
+def test_empty_voters_await_an_observer_for_some_polls():
+    awaits = replace(SETTINGS, observer_polls=2)
+    voter = founding(settings=awaits)
+    for favorite in (None, 3):
+        voter.poll()
+        assert voter.election.favorite == favorite
+    voter = founding(settings=awaits)
+    voter.hear(4, looking(NOBODY), NO_ID)
+    assert voter.election.favorite == 3
+    assert founding(settings=replace(awaits, founds=True)).election.favorite == 3
+    assert founding(settings=awaits, empty=False).election.favorite == 3
+    assert not Voting(OBSERVED, settings=awaits, **EMPTY).election.awaited_observers()
+
+
+# ---- candidates without the ensemble's ID
+
+
+@pytest.mark.parametrize(
+    ("server", "rejected"),
+    [
+        ({}, {3}),
+        ({"candidate": False}, set()),
+        ({"zxid": MUST_NOT_VOTE}, set()),
+        ({"rolled_back": True}, set()),
+        (EMPTY, set()),
+    ],
+)
+def test_only_an_intact_voter_counts_itself_to_a_quorum_with_the_id(server, rejected):
+    voter = Voting(**server)
+    voter.hear(2, vote(2)), voter.hear(3, vote(3, zxid=9), None)
+    assert voter.election.origins.rejected() == rejected
+
+
+@pytest.mark.parametrize(("theirs", "round_"), [(1, 2), (5, 5)])
+def test_a_vote_for_a_candidate_without_the_id_is_taken_back_in_a_new_round(theirs, round_):
+    voter = Voting(settings=PLAIN)
+    assert sent(voter.hear(3, vote(3, zxid=9), None)) == voter.to_all(3, 1)
+    answer = [(2, 1, round_)] * (theirs < round_)
+    assert sent(voter.hear(2, vote(2, theirs, 4))) == voter.to_all(1, round_) + answer
+
+
+def test_an_unheard_candidate_is_not_elected_once_a_quorum_has_the_id():
+    voter = Voting(FIVE)
+    voter.hear(2, vote(5)), voter.hear(4, vote(5), None)
+    assert voter.election.favorite == 5
+    voter.hear(3, vote(5))
+    assert voter.election.favorite is None
+
+
+def test_a_candidate_without_the_id_counts_if_those_with_it_elect_nobody():
+    voter = Voting()
+    voter.hear(2, vote(2, zxid=4)), voter.hear(3, vote(3, zxid=9), None)
+    assert not any(voter.poll() for _ in range(EXCLUSIVE_POLLS - 1))
+    outputs = voter.election.tick(voter.election.deadline_ms, False)
+    assert (events(outputs), sent(outputs)) == ([ConnectAll()], voter.to_all(1, 2))
+    assert sent(voter.hear(3, vote(3, 2, 9), None)) == voter.to_all(3, 2)
+
+
+@pytest.mark.parametrize("theirs", [vote(3, 1, 9), vote(3, 4, 9), looking(3, 0, 4, 2)])
+def test_of_a_strangers_vote_only_the_round_counts(theirs):
+    voter = Voting(own=UNANIMOUS)
+    assert sent(voter.hear(3, theirs, None)) == voter.to_all(1, 4) * (theirs.round == 4)
+
+
+def test_a_voter_that_has_turned_to_a_stranger_is_no_supporter():
+    voter = Voting(FIVE, own=UNANIMOUS)
+    voter.hear(5, vote(5, zxid=9), None)
+    voter.hear(2, vote(1), None), voter.hear(2, vote(5, zxid=9), None), voter.hear(3, vote(1))
+    assert voter.election.favorite is None
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "follows"),
+    [(FINAL, None, True), (UNANIMOUS, FINAL, True), (UNANIMOUS, None, False)],
+)
+def test_a_leader_without_a_unanimous_id_is_not_followed(own, theirs, follows):
+    voter = Voting(own=own)
+    voter.hear(2, settled(FOLLOWING, 3), None)
+    assert decided(voter.hear(3, settled(LEADING, 3), theirs)) == (
+        (3, FOLLOWING) if follows else None
+    )
+
+
+@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
+def test_an_empty_voter_supports_no_candidate_that_another_voter_calls_foreign(order):
+    voter = Voting(own=NO_ID, **EMPTY)
+    said = {2: (vote(2), UNANIMOUS), 3: (vote(3, zxid=9), NO_ID)}
+    outputs = [output for sid in order for output in voter.hear(sid, *said[sid])]
+    assert 3 not in [leader for _, leader, _ in sent(outputs)]
+    assert voter.election.origins.rejected() == {3}
+
+
+def test_an_empty_voter_takes_another_empty_voter_for_no_stranger():
+    voter = Voting(own=NO_ID, **EMPTY)
+    voter.hear(2, vote(2), UNANIMOUS), voter.hear(3, looking(3), NO_ID)
+    assert voter.election.favorite == 2
+
+
+# ---- a voter that yields
+
+
+def polls_until_it_stands(voter):
+    return next(n for n in range(1, 9) if (2, 1) in [one[:2] for one in sent(voter.poll())])
+
+
+@pytest.mark.parametrize(
+    ("config", "heard", "polls"),
+    [
+        (THREE, {}, RETURN_POLLS),
+        (THREE, {2: vote(2, zxid=4)}, YIELD_POLLS),
+        (THREE, {2: settled(FOLLOWING, 3)}, RETURN_POLLS),
+        (THREE, {2: vote(3, zxid=4), 3: vote(3, zxid=4)}, RETURN_POLLS),
+        (FIVE, {2: vote(2, zxid=9), 3: vote(3, zxid=4)}, RETURN_POLLS),
+    ],
+)
+def test_a_voter_that_yields_stands_early_only_if_the_others_need_its_log(config, heard, polls):
+    voter = Voting(config, yields=True)
+    for sid, theirs in heard.items():
+        voter.hear(sid, theirs)
+    assert polls_until_it_stands(voter) == polls
+
+
+@pytest.mark.parametrize(
+    ("server", "polls", "stands"),
+    [
+        ({}, YIELD_POLLS - 1, False),
+        ({}, YIELD_POLLS, True),
+        ({"candidate": False}, YIELD_POLLS, False),
+    ],
+)
+def test_a_voter_that_has_yielded_for_a_while_stands_as_soon_as_it_is_needed(server, polls, stands):
+    voter = Voting(yields=True, **server)
+    for _ in range(polls):
+        voter.poll()
+    assert sent(voter.hear(2, vote(2, zxid=4))) == [(2, NOBODY, 1), *voter.to_all(1, 2) * stands]
+    voter.hear(2, vote(1, 2))
+    assert (voter.election.favorite == 1) is stands
+
+
+def test_a_cut_off_voter_that_yields_does_not_stand():
+    voter = cut_off(yields=True)
+    assert voter.poll() == voter.hear(2, vote(2, zxid=4), None) == []
+
+
+def test_a_voter_without_weight_that_yields_begins_only_one_new_round():
+    voter = Voting(weighted(THREE, 1), yields=True)
+    for round_, outputs in (1, voter.to_all(NOBODY, 2)), (2, []):
+        voter.poll(), voter.poll()
+        assert sent(voter.hear(2, vote(2, round_, 4), None)) == outputs
+
+
+def test_a_candidate_that_has_withdrawn_for_another_member_list_does_not_stand_early():
+    voter = Voting(FIVE)
+    voter.hear(2, vote(1), config=THREE.text())
+    voter.poll(), voter.poll()
+    voter.hear(2, vote(2, 2, 4), config=THREE.text())
+    assert polls_until_it_stands(voter) == RETURN_POLLS
 
 
 # ---- cut-off voters
