@@ -100,6 +100,11 @@ def check(number, proposed=E):
 # ---- proposals and commits
 
 
+def test_a_commit_ahead_of_the_leaders_disk_is_no_backlog(leader):
+    leader.propose(3), leader.commit(E + 1, sids=(1, 2))
+    assert leader.broadcast.uncommitted_bytes() == 2 * len(b"body")
+
+
 def test_only_a_higher_ack_counts_and_proposals_extend_the_history(leader):
     leader.propose(2)
     answers = [leader.broadcast.acknowledge(1, E + counter) for counter in (2, 2, 1)]
@@ -141,6 +146,14 @@ def test_a_leader_that_stays_a_voter_stays_leader_although_others_are_ahead(lead
 
 
 # ---- syncs and reports
+
+
+def test_a_sync_that_awaits_the_leaders_disk_is_not_lost_before_a_later_one(leader):
+    for tag in (7, 8):
+        leader.propose(), leader.broadcast.sync(None, tag)
+    leader.commit(E + 1, sids=(1, 2)), leader.answer(1, 1)
+    leader.state.positions.log(E + 1), leader.broadcast.deliver()
+    assert leader.taken() == [o.Committed(E + 1), o.Synced(7, E + 1)]
 
 
 def test_a_learners_sync_is_answered_between_the_commits_before_and_after_it(leader):

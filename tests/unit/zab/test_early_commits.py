@@ -186,8 +186,14 @@ def test_a_follower_whose_acks_were_lost_keeps_what_it_may_have_delivered(logged
 
 @pytest.mark.parametrize(
     ("last_zxid", "facts"),
-    [(0, {}), (-1, {}), (OLD + 2, {}), (NEW + 1, {"rolled_back": True})],
-    ids=["wiped", "without a log", "an earlier epoch", "rolled back"],
+    [
+        (0, {}),
+        (-1, {}),
+        (OLD + 2, {}),
+        (NEW + 1, {"rolled_back": True}),
+        (NEW + 1, {"id": "", "settled": False}),
+    ],
+    ids=["wiped", "without a log", "an earlier epoch", "rolled back", "foreign data"],
 )
 def test_a_follower_that_has_lost_data_waits_until_its_early_commits_hold(last_zxid, facts):
     leader = Leading()
