@@ -29,7 +29,7 @@ from role_support import (
 )
 
 from tests.faults.zab.hand import ack_epoch, leader_info, new_leader
-from zkd.base.ensemble_identity import EPOCH_MAX, EnsembleIdentity
+from zkd.base.ensemble_identity import EPOCH_JUMP, EPOCH_MAX, EnsembleIdentity
 from zkd.base.jute import quorum
 from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import Kind, LearnerInfo
@@ -49,6 +49,7 @@ REFUSED = o.HandOverRefused(Text())
 SERVING = o.Serving(ServerState.LEADING, 2)
 PHASES = list(Phase)[:-1]
 PAIR, RETIRED = configuration(0, (1, 3), ()), configuration(0, (1, 2), ())
+UNANIMOUS = replace(FINAL, unanimous=True)
 
 
 class Leading(Stepped):
@@ -285,6 +286,27 @@ def test_a_learner_that_is_ahead_is_truncated_once_the_epoch_has_its_quorum():
     assert leader.hear(2, ack_epoch(OLD + 4, 1))[0] == (2, Kind.TRUNC, OLD + 3)
 
 
+def test_a_leader_skips_the_epochs_that_a_wiped_quorum_may_have_used():
+    leader = Leading(Phase.DISCOVERY, identity=FINAL)
+    assert leader.introduce(1, accepted=0) == []
+    wiped = o.QuorumWiped(frozenset({1, 2}), OLD + 3)
+    assert leader.introduce(2, accepted=0) == [wiped, o.SaveEpochs(2 + EPOCH_JUMP, 1)]
+
+
+@pytest.mark.parametrize(("own", "epoch"), [(FINAL, 2 + EPOCH_JUMP), (PROVISIONAL, 2), (None, 2)])
+def test_no_epoch_is_skipped_without_a_final_id(own, epoch):
+    served = (Served(configuration(0, (1,), ()), 1),)
+    leader = Leading(Phase.DISCOVERY, identity=own, served=served)
+    assert leader.introduce(1, accepted=0)[-1] == o.SaveEpochs(epoch, 1)
+
+
+def test_a_voter_with_foreign_data_cannot_confirm_the_epoch():
+    leader = Leading(Phase.EPOCH_ACK, identity=UNANIMOUS)
+    assert leader.hear(1, ack_epoch(OLD + 2, 1)) == []
+    leader.introduce(2, UNANIMOUS), leader.hear(2, ack_epoch(OLD + 4, 1))
+    assert leader.role.over == Text("2", "ahead")
+
+
 # ---- the ensemble's identity
 
 
@@ -352,6 +374,32 @@ def test_another_final_id_is_refused_once_the_leader_has_chosen(sid):
     leader.until(Phase.SYNCHRONIZATION)
     assert leader.hear(sid, ack_epoch(OLD + 3, 1), ACK) == refusal
     assert leader.introduce(sid, FOREIGN) == refusal
+
+
+def test_an_id_that_all_voters_have_stored_is_final_and_unanimous_at_once():
+    leader = Leading(members=PAIR, served=(), identity=PROVISIONAL, theirs=NO_ID)
+    assert leader.state.identity == UNANIMOUS
+
+
+def test_an_id_stays_unanimous_while_a_voter_is_absent():
+    assert Leading(identity=UNANIMOUS, theirs=UNANIMOUS).state.identity == UNANIMOUS
+
+
+@pytest.mark.parametrize(("followers", "wanted"), [((), UNANIMOUS), ((8,), FINAL)])
+def test_only_a_synchronized_follower_without_ids_prevents_unanimity(followers, wanted):
+    leader = Leading(identity=FINAL, theirs=FINAL)
+    leader.introduce(9)
+    for sid in followers:
+        leader.join(sid)
+    leader.join(4, observer=True), leader.join(2, identity=FINAL)
+    assert leader.state.identity == wanted
+
+
+def test_an_id_becomes_unanimous_when_the_last_voter_without_it_is_removed():
+    leader = Leading(identity=FINAL, theirs=FINAL, reconfig_enabled=True)
+    leader.role.propose([reconfig(configuration(NEW + 1, (1, 3)))]), leader.log(NEW + 1)
+    leader.hear(1, (Kind.ACK, NEW + 1))
+    assert o.SaveIdentity(UNANIMOUS) in leader.tick(TICK)
 
 
 # ---- configurations

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from role_support import FINAL, NEW, OLD, Stepped, closed, configuration
+from role_support import FINAL, NEW, NO_ID, OLD, Stepped, closed, configuration
 
 from tests.faults.zab.hand import ack_epoch
 from zkd.base.jute.quorum import Kind, LearnerInfo, holders
@@ -72,6 +72,28 @@ def test_a_leader_keeps_its_key_or_takes_a_voters_or_makes_one(own, theirs, chos
     assert sent(1, chosen) in leader.begun
     if own != chosen:
         assert leader.begun[:2] == [o.SaveSessionKey(chosen), o.SaveEpochs(2, 2)]
+
+
+def alone(observers, **changes):
+    """The only voter, which serves."""
+    members = configuration(0, (3,), observers)
+    server = Stepped(3, members=members, served=(), new_secret=MADE, **changes)
+    server.role = Leader(server.state)
+    server.save(), server.save()
+    return server.state
+
+
+@pytest.mark.parametrize(
+    ("epoch", "log", "in_use"), [(0, [], True), (1, [], False), (0, [1], False)]
+)
+def test_only_a_new_ensemble_uses_its_key_before_all_members_have_it(epoch, log, in_use):
+    stored = {"accepted_epoch": epoch, "current_epoch": epoch, "log": log, "committed": 0}
+    state = alone((4,), identity=NO_ID, session_key=NONE, **stored)
+    assert state.session_key == SessionKey(MADE, in_use)
+
+
+def test_a_leader_that_awaits_no_member_uses_the_key_from_the_start():
+    assert alone((), identity=FINAL, session_key=UNUSED).session_key == USED
 
 
 def test_the_use_begins_when_the_last_member_has_stored_the_key():
