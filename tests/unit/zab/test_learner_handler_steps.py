@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 from role_support import (
@@ -12,6 +13,7 @@ from role_support import (
     INIT_LIMIT,
     MEMBERS,
     NEW,
+    NO_ID,
     OLD,
     PROVISIONAL,
     SYNC_LIMIT,
@@ -25,17 +27,20 @@ from tests.faults.zab.hand import leader_info, new_leader
 from tests.faults.zab.rows import Rows
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import Kind
+from zkd.base.session_key import SessionKey
 from zkd.zab import outputs as o
 from zkd.zab.faults import PeerFault
 from zkd.zab.identities import NO_SHARED_ZXID
+from zkd.zab.leading.learner_handler import ACK_LAG_MS, DISTANCE_MAX_MS, LearnerHandler, relayed
 from zkd.zab.leading.learner_handler import HandlerPhase as Phase
-from zkd.zab.leading.learner_handler import LearnerHandler, relayed
 from zkd.zab.leading.synchronize import Decision
 from zkd.zab.progress import DiskMarks
 
 CONN = 7
 LOG = Rows([OLD + 1, OLD + 2, NEW + 1])
 MARKS = DiskMarks(FINAL.id, {1: OLD + 3})
+UNANIMOUS = replace(FINAL, unanimous=True)
+KEY = SessionKey("1" * 64)
 
 
 def connected(**changes):
@@ -166,6 +171,27 @@ def test_a_disk_is_old_by_its_own_word_or_else_by_its_mark(marks, said, current,
     assert (server.do(handler.check_disk, current), handler.rolled_back) == (found, is_old)
 
 
+@pytest.mark.parametrize(
+    ("theirs", "observer", "last", "is_foreign"),
+    [
+        (FINAL, False, OLD + 2, False),
+        (NO_ID, False, OLD + 2, True),
+        (NO_ID, True, OLD + 2, True),
+        (None, False, OLD + 2, True),
+        (None, True, OLD + 2, False),
+        (NO_ID, False, 1, True),
+        (NO_ID, False, 0, False),
+    ],
+)
+def test_data_without_a_unanimous_id_is_foreign_and_no_old_disk(theirs, observer, last, is_foreign):
+    server, handler = connected(identity=UNANIMOUS, progress=MARKS)
+    handler.take_identity(1, statement(theirs) if theirs else b"", named=True)
+    handler.observer, handler.last_zxid = observer, last
+    assert handler.has_foreign_data is is_foreign
+    found = [] if is_foreign else [o.RolledBack(1, max(last, OLD), OLD + 3, 3)]
+    assert server.do(handler.check_disk, 1) == found
+
+
 # ---- synchronization
 
 
@@ -228,6 +254,23 @@ def test_identity_has_the_last_zxid_that_both_logs_may_share(last, committed, sh
 
 
 @pytest.mark.parametrize(
+    ("own", "stated", "is_sent"),
+    [
+        (KEY, statement(FINAL, session_key=["", False]), True),
+        (KEY, statement(FINAL), False),
+        (KEY, b"", False),
+        (None, statement(FINAL, session_key="unread"), False),
+    ],
+    ids=["both", "an older zkd", "Apache ZooKeeper", "only the learner"],
+)
+def test_the_session_key_is_sent_only_if_both_servers_know_such_keys(own, stated, is_sent):
+    server, handler = connected(identity=FINAL, session_key=own)
+    handler.take_identity(1, stated, named=True)
+    kinds = [packet[1] for packet in server.do(handler.send_new_leader, 2, LOG)]
+    assert (Kind.SESSION_KEY in kinds) is is_sent
+
+
+@pytest.mark.parametrize(
     ("history", "committed", "ms"), [(5, 5, 50 + SYNC_LIMIT), (5, 6, None), (6, 5, None)]
 )
 def test_outstanding_proposals_are_timed_from_the_ack_of_newleader(history, committed, ms):
@@ -262,6 +305,18 @@ def test_an_ack_may_neither_skip_an_outstanding_proposal_nor_invent_one(ack, com
         handler.acknowledged(NEW + ack, NEW + committed)
     assert str(fault.value) == Text(hex(NEW + ack), hex(NEW + named))
     assert handler.acked == NEW + 1
+
+
+@pytest.mark.parametrize("allowed", [True, False])
+def test_commitpoint_is_sent_only_after_uptodate_and_if_the_leader_allows_it(allowed):
+    server, handler = connected(identity=FINAL, delivers_ahead=allowed)
+    handler.take_identity(1, statement(FINAL, commit_point=True), named=True)
+    handler.send_history(NEW, NEW), handler.new_leader_acknowledged(NEW), handler.proposed(NEW + 1)
+    assert server.at(ACK_LAG_MS + 1).do(handler.prove_commit, NEW + 1) == []
+    handler.send_up_to_date()
+    assert (
+        server.do(handler.prove_commit, NEW + 1) == [(CONN, Kind.COMMIT_POINT, NEW + 1)] * allowed
+    )
 
 
 def test_only_zkd_is_known_to_have_logged_the_history_before_a_later_ack():
@@ -311,6 +366,50 @@ def test_the_pings_after_uptodate_are_answered_in_order():
     for wanted in ((1, 11), (2, 22), (2, 22)):
         handler.ping_answered()
         assert (handler.answered, handler.read) == wanted
+
+
+@pytest.mark.parametrize(
+    ("knows_distance", "proposals", "was_late", "is_sent"),
+    [
+        (False, (), False, True),
+        (True, (0,), False, True),
+        (True, (), True, True),
+        (True, (), False, False),
+    ],
+)
+def test_one_extra_ping_measures_a_round_trip_of_interest(
+    knows_distance, proposals, was_late, is_sent
+):
+    server, handler = serving(*proposals)
+    if knows_distance:
+        handler.ping(NEW, 0, 0), handler.ping_answered()
+    ping = CONN, Kind.PING, NEW + len(proposals)
+    assert server.do(handler.measure, was_late=was_late) == [ping] * is_sent
+    assert server.do(handler.measure, was_late=was_late) == []
+    handler.ping_answered()
+    assert (handler.answered, handler.read) == (0, 0), "its answer proves nothing"
+
+
+@pytest.mark.parametrize(
+    ("trips", "open_ms", "late_ms"),
+    [
+        ((), None, 0),
+        ((), 70, 70),
+        ((30,), None, 0),
+        ((30, 80, 20, 50), None, 60),
+        ((30, 80), 40, 50),
+        ((30, 80), 100, 70),
+        ((DISTANCE_MAX_MS + 5,), None, 5),
+    ],
+)
+def test_a_round_trip_counts_beyond_the_distance_and_once_if_it_has_ended(trips, open_ms, late_ms):
+    (server, handler), ms = serving(), 0
+    for trip in trips:
+        handler.ping(NEW, 0, 0), server.at(ms := ms + trip), handler.ping_answered()
+    if open_ms:
+        handler.ping(NEW, 0, 0), server.at(ms + open_ms)
+    assert handler.take_round_trip_ms() == late_ms
+    assert handler.take_round_trip_ms() == (open_ms - min(trips, default=0) if open_ms else 0)
 
 
 def test_an_observer_with_its_own_connection_does_not_count_as_relayed():
