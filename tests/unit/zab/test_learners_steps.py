@@ -265,6 +265,23 @@ def test_the_oracle_replaces_the_only_follower_in_a_majority(
     assert PhaseQuorum(server.state, server.learners).is_complete() is is_complete
 
 
+@pytest.mark.parametrize(
+    ("lists", "empty", "wiped"),
+    [
+        ([MEMBERS], {1}, set()),
+        ([MEMBERS], {1, 2}, {1, 2}),
+        ([MEMBERS, GROWN], {1, 2}, {1, 2}),
+        ([GROWN], {1, 2}, set()),
+    ],
+)
+def test_empty_voters_are_a_wiped_quorum_by_any_list_that_has_served(lists, empty, wiped):
+    server = Connected(served=tuple(Served(members, 1) for members in lists))
+    answers = PhaseQuorum(server.state, server.learners)
+    for sid in (1, 2):
+        answers.count(server.add(sid, Phase.EPOCH, empty=sid in empty))
+    assert answers.wiped_quorum() == wiped
+
+
 def test_a_dispute_is_open_until_its_commit_and_needs_equal_reports_of_every_quorum():
     disputes, verifiers = Disputes(), (verifier_of(MEMBERS),)
     disputes.record(1, 7, 0xA)
