@@ -131,6 +131,20 @@ def test_the_probes_pause_while_too_few_followers_agree():
     assert leader.agree(4) == (None, [(4, Kind.REACH, 2), PROBE])
 
 
+def test_a_successor_that_has_left_is_not_appointed_although_a_quorum_reaches_it():
+    leader = Handing(members=FIVE)
+    leader.agree(1), leader.agree(2), leader.reach(2), leader.agree(4), leader.agree(5)
+    leader.learners.disconnected(2), leader.taken()
+    assert [leader.reach(sid) for sid in (1, 4, 5)] == [WAITS] * 3
+
+
+def test_only_a_voters_answer_begins_the_probes_after_the_quorum_has_shrunk():
+    leader = Handing(members=FIVE)
+    leader.agree(1), leader.state.configure(MEMBERS, None), leader.taken()
+    assert (leader.agree(4), leader.role.unproven_successor()) == (WAITS, None)
+    assert leader.agree(2) == chosen(2)
+
+
 def test_a_stopping_leader_does_not_probe():
     leader = Handing(stays=False)
     leader.agree(1), leader.agree(2)
