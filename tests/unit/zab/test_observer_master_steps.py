@@ -23,21 +23,26 @@ from role_support import (
 )
 
 from tests.faults.zab.hand import ack_epoch, leader_info, new_leader
+from tests.faults.zab.rows import Rows
 from tests.harness.trees import encode_txn
 from zkd.base.jute import quorum, txn
 from zkd.base.jute.neighbors import RELAYED_VERSION, delay, feeds, moved
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, LearnerInfo
+from zkd.base.session_key import SessionKey
 from zkd.zab import outputs as o
 from zkd.zab.faults import DriverFault
 from zkd.zab.leading.observer_master import HERE, ObserverMaster
 from zkd.zab.learning.reports import SessionReports, Upstream
+from zkd.zab.sessions.keys import with_key
 
 LEADER, LEADER_SIDE, SIDE = 3, 13, 14
 SESSION = -0x1234
 ACK = Kind.ACK, NEW
 RELAYED = {"protocol_version": RELAYED_VERSION}
 ZKD = {"identity": FINAL.text().encode()}
+KEY = SessionKey("1" * 64)
+KEYED = {"identity": with_key(ZKD["identity"], KEY, observer=True)}
 
 
 class Master(Stepped):
@@ -142,6 +147,49 @@ def test_a_snapshot_must_be_delivered():
     with pytest.raises(DriverFault):
         started(4, OLD + 4)
     assert master.do(started, 4, OLD + 3) == to([4], new_leader(2, MEMBERS))
+
+
+@pytest.mark.parametrize(
+    ("last", "from_log", "from_memory"),
+    [(OLD + 3, [o.SendHistory(4, OLD + 3, NEW + 1)], (2, 3)), (NEW + 2, [], (3,))],
+)
+def test_an_observer_gets_from_memory_what_was_delivered_ahead_of_the_disk(
+    last, from_log, from_memory
+):
+    master, proposals = Master(delivers_ahead=True), txns(NEW + 1, NEW + 2, NEW + 3)
+    state = master.state
+    state.append(proposals), master.role.proposed(proposals)
+    state.positions.commit(NEW + 3), state.deliver(NEW + 3), master.role.delivered()
+    state.history = Rows([OLD + 1, OLD + 2, OLD + 3, NEW + 1])
+    state.positions.log(NEW + 1), master.role.delivered()
+    wanted = [(4, Kind.DIFF, NEW + 3), *from_log]
+    for counter in from_memory:
+        wanted += [(4, Kind.PROPOSAL, NEW + counter, b"body"), (4, Kind.COMMIT, NEW + counter)]
+    assert master.synchronize(4, last) == wanted + to([4], new_leader(2, MEMBERS))
+
+
+# ---- the session key
+
+
+def reported(has_key):
+    return LEADER, Kind.KEY_HOLDERS, 0, quorum.holders(has_key)
+
+
+def test_the_leader_learns_of_each_change_in_the_holders_once_it_has_sent_a_key():
+    master = Master(session_key=KEY).join(4, **KEYED)
+    assert master.tick(1) == []
+    key = (4, Kind.SESSION_KEY, 0, (("auth", KEY.secret),))
+    assert master.do(master.role.pass_on_session_key) == [key]
+    assert (master.tick(2), master.tick(3)) == ([reported({4: True})], [])
+    master.hear(4, reported({5: True})[1:])
+    assert master.tick(4) == [reported({5: True, 4: True})]
+
+
+def test_an_observer_that_cannot_store_the_key_is_reported_before_it_serves():
+    master = Master(session_key=KEY)
+    master.role.pass_on_session_key()
+    assert master.tick(1) == []
+    assert master.synchronize(4, **ZKD)[-1] == reported({4: False})
 
 
 # ---- the leader's stream
