@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from role_support import (
     BEGAN,
@@ -29,6 +31,7 @@ from zkd.zab.learning.catch_up import CatchUp
 
 COPY = o.PutAside(OLD + 2, Text())
 ALONE = Served(configuration(0, (1,), ()), 1)
+UNANIMOUS = replace(FINAL, unanimous=True)
 
 
 class CatchingUp(Stepped):
@@ -208,3 +211,44 @@ def test_a_reconfig_is_activated_by_the_next_one_in_the_same_history(
         (o.ConfigurationActivated if "+" in n else o.ConfigurationSeen)(by_counter[int(n)])
         for n in wanted.split()
     ]
+
+
+def identify(learner, identity):
+    return learner.call("take_identity", NO_SHARED_ZXID, identity.text().encode())
+
+
+@pytest.mark.parametrize("last", [1, OLD + 3])
+@pytest.mark.parametrize("latest", [UNANIMOUS, FINAL])
+def test_foreign_data_is_put_aside_and_replaced_before_the_id_is_stored(last, latest):
+    learner = CatchingUp(identity=NO_ID, snapshot=OLD + 9, log=[last], committed=0)
+    assert identify(learner, UNANIMOUS) == []
+    wanted = [o.PutAside(last, Text(FINAL.id)), installed(OLD + 9)]
+    assert learner.call("new_leader", 2, OLD + 9, None) == wanted
+    assert identify(learner, latest) == []
+    assert (learner.call("persisted"), learner.call("persisted")) == ([o.SaveIdentity(latest)], [])
+
+
+@pytest.mark.parametrize(
+    "server",
+    [
+        {"identity": FINAL, "snapshot": OLD + 9},
+        {"identity": NO_ID, "snapshot": OLD + 9, "log": [], "committed": 0},
+        {"identity": NO_ID},
+    ],
+    ids=["the same ID", "no data", "no snapshot"],
+)
+def test_any_other_learner_stores_a_unanimous_id_at_once(server):
+    assert identify(CatchingUp(**server), UNANIMOUS) == [o.SaveIdentity(UNANIMOUS)]
+
+
+def test_a_server_without_ids_ignores_a_unanimous_one():
+    assert identify(CatchingUp(identity=None, snapshot=OLD + 9), UNANIMOUS) == []
+
+
+@pytest.mark.parametrize("has_ids", [True, False])
+def test_a_leader_without_ids_ends_the_unanimity(has_ids):
+    learner = CatchingUp(identity=UNANIMOUS)
+    if has_ids:
+        identify(learner, UNANIMOUS)
+    wanted = [] if has_ids else [o.SaveIdentity(FINAL)]
+    assert learner.call("new_leader", 2, OLD + 3, None) == [*wanted, o.SaveEpochs(2, 2)]

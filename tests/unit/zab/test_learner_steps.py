@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import product
 
 import pytest
@@ -11,6 +12,7 @@ from role_support import (
     INIT_LIMIT,
     MEMBERS,
     NEW,
+    NO_ID,
     OLD,
     PROVISIONAL,
     SYNC_LIMIT,
@@ -28,17 +30,20 @@ from zkd.base.jute import quorum
 from zkd.base.jute.neighbors import RELAYED_VERSION, Stage, Status, moved
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, LearnerInfo
+from zkd.base.session_key import SessionKey
 from zkd.zab import outputs as o
 from zkd.zab.electing.lists import Served, text_with
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import LEADER_CLOSED, DriverFault
-from zkd.zab.identities import statement
+from zkd.zab.identities import NO_SHARED_ZXID, asks_for_commit_point, statement
 from zkd.zab.leading.handover import PROBES
 from zkd.zab.learning.following import SIDE_DOUBLINGS
 from zkd.zab.learning.learner import Learner
 from zkd.zab.learning.learner import LearnerPhase as Phase
 from zkd.zab.learning.neighbors import NeighborFailures
 from zkd.zab.progress import DiskMarks
+from zkd.zab.sessions.keys import key_packet, read_stated, with_key
+from zkd.zab.sessions.resumption import TAKES_CLAIMS
 from zkd.zab.settings import BEAT_MS
 
 MAIN, SIDE, OBSERVER, OBSERVER_SIDE = 10, 11, 50, 51
@@ -49,6 +54,7 @@ REGION = {"sid": 4, "region": frozenset({4, 5})}
 RELAYED = REGION | {"relay": RELAY}
 RELAYING = {"region": frozenset({1, 5}), "side_connections": True}
 BEATS = {"side_connections": True, "heartbeat_timeout_ms": 1000}
+UNUSED, USED = SessionKey("1" * 64), SessionKey("1" * 64, in_use=True)
 PHASES = [phase for phase in Phase if phase not in (Phase.CHOOSING, Phase.OVER)]
 
 
@@ -94,11 +100,11 @@ class Learning(Stepped):
     def beat(self, *, busy=False):
         return self.hear(SIDE, (Kind.BEAT, 0, quorum.beat(-1, busy)))
 
-    def with_observer(self):
+    def with_observer(self, stated=b"{}"):
         """Admit observer 5, which is up to date. At a relay it also opens its side connection."""
         master = self.role.master
         version = RELAYED_VERSION if master.relay else quorum.PROTOCOL_VERSION
-        info = (Kind.OBSERVER_INFO, 0, LearnerInfo(5, version, 0, b"{}").encode())
+        info = (Kind.OBSERVER_INFO, 0, LearnerInfo(5, version, 0, stated).encode())
         master.learners.accepted(OBSERVER)
         last = ack_epoch(self.state.positions.delivered, 1)
         up_to_date = self.hear(OBSERVER, info, last, (Kind.ACK, NEW))[-1]
@@ -129,6 +135,16 @@ def commit(zxid):
 
 def kinds(outputs):
     return [one[:2] for one in outputs if isinstance(one, tuple)]
+
+
+def identity(theirs):
+    return Kind.IDENTITY, NO_SHARED_ZXID, theirs.text().encode()
+
+
+def stated(**server):
+    """The statement with which a learner introduces itself."""
+    [(*_, info)] = Learning(Phase.CONNECTING, identity=FINAL, **server).until(Phase.DISCOVERY)
+    return LearnerInfo.read(info).identity
 
 
 # ---- the phases
@@ -296,6 +312,23 @@ def test_nothing_is_final_until_a_snapshot_is_installed():
         assert learner.role.final_zxid() == final
 
 
+@pytest.mark.parametrize(("early", "ahead"), list(product((True, False), repeat=2)))
+def test_commitpoint_is_wanted_only_with_early_commits_and_delivery_ahead(early, ahead):
+    asks = asks_for_commit_point(stated(early_commits=early, delivers_ahead=ahead))
+    assert asks is (early and ahead)
+
+
+@pytest.mark.parametrize(("sid", "key"), [(1, USED), (4, SessionKey())])
+def test_only_a_follower_states_its_session_key(sid, key):
+    assert read_stated(stated(sid=sid, session_key=USED)) == key
+
+
+def test_the_id_that_replaces_foreign_data_is_stored_before_the_ack_of_newleader():
+    learner, theirs = Learning(Phase.RECEIVING, identity=NO_ID), replace(FINAL, unanimous=True)
+    learner.until(Phase.SYNCING), learner.says(identity(theirs)), learner.until(Phase.PERSISTING)
+    assert learner.save() == [o.SaveIdentity(theirs), ALIVE]
+
+
 # ---- proposals and commits
 
 
@@ -386,6 +419,18 @@ def test_an_invalid_activation_ends_the_connection(data):
     assert learner.says((Kind.INFORM_AND_ACTIVATE, NEW + 1, data))[-1] == CLOSED
 
 
+@pytest.mark.parametrize(("asks", "leader_is_zkd"), list(product((True, False), repeat=2)))
+def test_a_commit_that_may_be_early_is_delivered_ahead_only_with_commitpoint(asks, leader_is_zkd):
+    settings = {"early_commits": asks, "delivers_ahead": True}
+    learner = Learning(Phase.SYNCING, identity=FINAL, log=[], committed=0, **settings)
+    if leader_is_zkd:
+        learner.says(identity(FINAL))
+    learner.until(Phase.BROADCAST), learner.says(propose(NEW + 1))
+    steps = [learner.says(commit(NEW + 1)), learner.says((Kind.COMMIT_POINT, NEW + 1))]
+    delivered = [o.Committed(NEW + 1)]
+    assert steps == ([[], delivered] if asks and leader_is_zkd else [delivered, []])
+
+
 # ---- requests and the handover
 
 
@@ -418,6 +463,21 @@ def test_a_follower_asks_for_a_handover_tests_the_successor_and_leaves():
     assert [learner.answer(2, Status(2)) for _ in range(2)] == [[(MAIN, Kind.REACH, 2)], []]
     assert learner.says((Kind.HAND_OVER, 0, quorum.appoint(2, NEW, 7, 8)), propose(NEW + 1)) == []
     assert (learner.role.appointed, learner.role.over) == (Vote(2, NEW, 7, 8), Text("2"))
+
+
+@pytest.mark.parametrize(
+    ("server", "may_claim"),
+    [
+        ({}, True),
+        ({"offer": b"offer"}, False),
+        ({"offer": None}, False),
+        ({"sid": 4}, False),
+        ({"observer_master": True}, False),
+    ],
+)
+def test_only_a_follower_without_observers_claims_at_a_leader_that_offers_it(server, may_claim):
+    learner = Learning(**{"offer": b"offer" + TAKES_CLAIMS} | server)
+    assert learner.role.serving().may_claim() is may_claim
 
 
 # ---- observers of this server
@@ -490,6 +550,38 @@ def test_syncs_of_clients_and_observers_are_answered_after_the_commits_before_th
     assert outputs == [o.Synced(9, OLD + 3), o.Append(txns(NEW + 1))]
     wanted = [o.SendInforms([OBSERVER], txns(NEW + 1)), (OBSERVER, Kind.SYNC, 0)]
     assert learner.log(NEW + 1)[2:] == wanted
+
+
+def test_the_answer_to_a_sync_keeps_the_leaders_note():
+    learner = Learning(observer_master=True).with_observer()
+    request = quorum.request(1, 2, Op.SYNC, b"")
+    learner.role.serving().sync(7, request, None)
+    learner.hear(OBSERVER, (Kind.REQUEST, -1, request))
+    outputs = learner.says((Kind.SYNC, 0, b"first"), (Kind.SYNC, 0, b"second"))
+    assert outputs == [o.Synced(7, OLD + 3, b"first"), (OBSERVER, Kind.SYNC, 0, b"second")]
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_the_holders_of_the_session_key_are_reported_only_to_a_leader_with_keys(has_keys):
+    learner = Learning(Phase.SYNCING, observer_master=True, identity=FINAL, session_key=UNUSED)
+    if has_keys:
+        learner.says(key_packet(UNUSED))
+    learner.until(Phase.BROADCAST)
+    learner.with_observer(with_key(FINAL.text().encode(), UNUSED, observer=True))
+    assert ((MAIN, Kind.KEY_HOLDERS) in kinds(learner.tick(1))) is has_keys
+
+
+@pytest.mark.parametrize("has_observer", [True, False])
+def test_a_serving_learner_stores_the_session_key_and_passes_it_on(has_observer):
+    learner = Learning(
+        Phase.SYNCING, observer_master=has_observer, identity=FINAL, session_key=USED
+    )
+    learner.says(key_packet(UNUSED)), learner.until(Phase.BROADCAST)
+    if has_observer:
+        learner.with_observer(with_key(FINAL.text().encode(), UNUSED, observer=True))
+    saved, *passed_on = learner.says(key_packet(USED))
+    assert saved == o.SaveSessionKey(USED)
+    assert kinds(passed_on) == [(OBSERVER, Kind.SESSION_KEY)] * has_observer
 
 
 # ---- regions
