@@ -15,6 +15,14 @@ from tests.harness.trees import CONFIG
 
 SETTINGS = QUICK | {"reconfigEnabled": "true", "standaloneEnabled": "false", "skipACL": "yes"}
 RELEASE = "b080f3f"
+SYSTEM_CALLS = """
+import ctypes, os
+
+libc = ctypes.CDLL(None)
+os.memfd_create = lambda name: libc.memfd_create(name.encode(), 0)
+os.pidfd_open = lambda pid: libc.pidfd_open(pid, 0)
+"""
+"""That release needs two functions that portable builds of Python, such as conda-forge's, lack."""
 BAD_ARGUMENTS = -8
 
 
@@ -91,6 +99,7 @@ async def test_members_start_with_what_an_earlier_release_has_committed(tmp_path
     archive = ["git", "-C", ROOT, "archive", RELEASE, "zkd", "plugins"]
     sources = subprocess.run(archive, capture_output=True, check=True).stdout
     subprocess.run(["tar", "x", "-C", tmp_path], input=sources, check=True)
+    (tmp_path / "sitecustomize.py").write_text(SYSTEM_CALLS)
     async with Templated("ZZZ", settings=SETTINGS) as members:
         members.sources = dict.fromkeys(members.places, tmp_path)
         await members.start_led_by(3)
