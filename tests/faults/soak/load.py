@@ -6,8 +6,10 @@ Ten sessions begin each second, and the tree has a bounded size. These are the b
 load can make grow, with one front-end:
 
 - Front-end: znodes, absent paths and replies, 3/4 of `cache.bytes`; addresses of ended sessions,
-  10,000, which take 3 MB and fill in about 50 minutes; busiest paths, sessions and users, 2,000
-  each; recent requests, 1,000; threads for logins, 16 for each scheme.
+  10,000, which take 3 MB and fill in about 50 minutes; last clients of closed and of abandoned
+  sessions, about 5,000 each, which fill as fast if half of the sessions are abandoned; busiest
+  paths, sessions and users, 2,000 each; recent requests, 1,000; threads for logins, 16 for each
+  scheme.
 - Peer: znodes, including deleted ones, 1/4 of `cache.bytes`.
 - Both: names of identities, about 1,000 for each table; parsed ACLs, 1,024; SQLite's pages, 4 MB.
 - Admin: callers that are not yet in a segment, 1/32 of `memory.budget`; sign-ins, 10,000; samples
@@ -213,7 +215,7 @@ class Load:
             client.ask(op, body)
 
     def _visit(self) -> None:
-        """One session. Of twenty, five expire, one moves, and one ends with a failed login."""
+        """One session. Of twenty, eight expire, one moves, and one ends with a failed login."""
         number, began = next(self._numbers), time.monotonic()
         with self._connect(MEMBERS[number % 3], number) as client:
             self._watch(client, number)
@@ -223,7 +225,7 @@ class Load:
                 self._move(client, number)
             elif number % 20 == 2:
                 self._read(client, wire.AUTH, wire.auth(f"scheme-{number}", b""), AUTH_FAILED)
-            elif number % 4:
+            elif number % 20 < 12:
                 client.close()
 
     def _watch(self, client: TlsClient, number: int) -> None:
