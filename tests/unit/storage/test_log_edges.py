@@ -186,7 +186,7 @@ def test_an_exhausted_quota_at_the_creation_of_a_log_is_a_full_disk(tmp_path):
         faulty() as faults,
         closing(database.open_writer(path, synchronous="OFF", cache_bytes=0)) as other,
     ):
-        other.execute("CREATE TABLE other (x)")  # so the next write is that of the log's tables
+        other.execute("CREATE TABLE other (x)")  # so the next write creates the log's tables
         faults.arm("write", "transactions.db-wal", "quota")
         with pytest.raises(apsw.IOError) as caught:
             LogWriter(path, cache_bytes=MIB, vfs="faulty")
