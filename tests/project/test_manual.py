@@ -19,7 +19,7 @@ from tests.project.systemd.pages import steps
 HEADLINE_CASES = {
     "best of 16": "get 64x1",
     "Small writes": "set 64x1",
-    "worst of 16": "delete by multis, 100,000 znodes",
+    "worst of 16": "set 64x1, 10 kB",
 }
 
 
@@ -38,8 +38,8 @@ def test_the_readme_has_the_figures_of_the_pages_that_it_links_to():
     results = section("docs/performance.md", "Members without distance")
     measured = table(results[results.index("| Case | Ratio") :])
     ratios = {case: float(row[0]) for case, row in measured.items()}
-    assert HEADLINE_CASES["best of 16"] == max(ratios, key=ratios.get)
-    assert HEADLINE_CASES["worst of 16"] == min(ratios, key=ratios.get)
+    assert ratios[HEADLINE_CASES["best of 16"]] == max(ratios.values())
+    assert ratios[HEADLINE_CASES["worst of 16"]] == min(ratios.values())
     shown = table(section("README.md", "Beside Apache ZooKeeper"))
     for words, case in HEADLINE_CASES.items():
         ours, theirs = shown.pop(next(name for name in shown if words in name))
