@@ -15,7 +15,7 @@ from tests.harness import apache
 from tests.harness.errors import assert_error
 from tests.harness.waiting import until
 from tests.project.installs.hosts import APT, as_installed, put, shell
-from tests.project.installs.test_migrations import JAVA_SECURITY, SMALL_JVM, attempt
+from tests.project.installs.test_migrations import SMALL_JVM, attempt
 from tests.project.systemd.machine import Machine, machine
 
 pytestmark = [
@@ -24,6 +24,9 @@ pytestmark = [
 ]
 
 UNITS = "/etc/systemd/system"
+JAVA = "$(PATH=$(systemd-path search-binaries-default) command -v java)"
+"""What `ExecStart=java` starts. A host can have several Javas."""
+JAVA_SECURITY = f"$(dirname $(realpath {JAVA}))/../conf/security/java.security"
 KAFKA_HOST = rf"""
 mkdir -p /opt/kafka /var/lib/kafka; mv /tmp/*.jar /opt/kafka; mv /tmp/zookeeper*.deb ~root
 rm -f {UNITS}/multi-user.target.wants/* /etc/rc?.d/*

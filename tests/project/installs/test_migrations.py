@@ -26,7 +26,6 @@ pytestmark = [
 Hosts = Mapping[str, Machine]
 ALL = "zk1:2181,zk2:2181,zk3:2181"
 SMALL_JVM = "-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-JAVA_SECURITY = "$(dirname $(realpath /usr/bin/java))/../conf/security/java.security"
 SERVER_LINES = "for n in 1 2 3; do echo server.$n=zk$n:2888:3888; done"
 DEBIAN = f"""
 hostname | tr -dc 0-9 > /etc/zookeeper/conf/myid
