@@ -13,7 +13,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.session_key import SessionKey
 from zkd.config.servers import Membership
 from zkd.zab import outputs
-from zkd.zab.electing.lists import Served, begun, established, others, text_with
+from zkd.zab.electing.lists import Served, are_same, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.identities import Abstention, LowEpoch
@@ -210,7 +210,7 @@ class PeerState:
         self.keep(established(self.lists, self._as_here(membership), epoch))
 
     def take_over(self, membership: Membership, lists: Sequence[Served]) -> None:
-        """Adopt another server's newer committed configuration and its stored member `lists`."""
+        """Adopt another server's newer committed configuration, and keep these member `lists`."""
         epoch = epoch_of(membership.version)
         self.keep(tuple(lists) or (Served(membership, epoch),))
         self.configure(membership, self.last_seen)
@@ -223,9 +223,7 @@ class PeerState:
 
     def keep(self, lists: tuple[Served, ...]) -> None:
         """Store the member lists of recent leaders. A new leader needs a majority of each."""
-        if [kept.membership.text() for kept in lists] != [
-            kept.membership.text() for kept in self.lists
-        ]:
+        if not are_same(lists, self.lists):
             self.lists = lists
             self.out.append(outputs.SaveLists(lists))
             self.configure(self.committed, self.last_seen)

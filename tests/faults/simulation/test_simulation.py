@@ -347,6 +347,11 @@ def test_all_servers_rank_the_voters_of_a_list_alike_that_is_both_kept_and_propo
     assert rerun(44372).failure is None
 
 
+def test_a_server_that_has_missed_an_edit_makes_nobody_forget_the_edited_list() -> None:
+    """Its configuration had the higher version, and an epoch then stood without that list."""
+    assert run(21454).failure is None
+
+
 def test_nobody_votes_for_what_a_server_was() -> None:
     """A server out of reach repeated the vote for one that had dropped its last rows since."""
     assert run(8961, undone=LATER).failure is None

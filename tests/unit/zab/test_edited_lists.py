@@ -10,8 +10,8 @@ from itertools import permutations
 import pytest
 
 from tests.faults.zab.group import Group, membership_of
-from tests.faults.zab.hand import SETTINGS, Hand, of
-from tests.faults.zab.rows import rows
+from tests.faults.zab.hand import SETTINGS, Hand, ack_epoch, of
+from tests.faults.zab.rows import rows, z
 from zkd.config.servers import Membership, PeerAddress, parse_membership
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -284,6 +284,37 @@ def test_who_has_missed_that_a_list_was_established_hears_it_from_others(files: 
     assert [out.role for out in of(hand.tick(1000), o.RoleChanged)] == [ServerState.LEADING]
 
 
+@pytest.mark.parametrize(("epoch", "needed"), [(9, [NEW]), (11, [NEW, OLD])])
+def test_a_higher_version_ends_no_list_of_a_later_epoch(epoch: int, needed: list) -> None:
+    """Server 2 has a configuration of epoch 9, and has been down since. An edited list keeps the
+    version of the one that it replaces, so it may have served later under a lower version."""
+    own = replace(membership_of(OLD), version=z("7:1"))
+    theirs = replace(membership_of(NEW), version=z("9:0"))
+    election = replace(SETTINGS.election, reconfig_enabled=True)
+    settings = replace(SETTINGS, reconfig_enabled=True, election=election)
+    hand = Hand(1, rows("7:1"), accepted=epoch, current=epoch, members=own, settings=settings)
+    hand.feed(i.Notified(2, Notification(LOOKING, 2, z("9:7"), 1, 9, theirs.text())))
+    assert hand.peer.state.committed == theirs
+    assert [sorted(one.voters) for one in hand.peer.state.verifiers] == needed
+
+
+def test_a_list_that_has_served_again_is_not_superseded_by_the_one_in_between() -> None:
+    """Server 1 has followed by the old list in the epochs 3 and 11, and was down while the new one
+    served in epoch 9. It now begins an epoch by the new list. Server 5 has been down since 9."""
+    old, new = membership_of(OLD), membership_of(NEW)
+    hand = Hand(1, rows("3:1"), accepted=11, current=11, members=new, served=[Served(old, 3)])
+    hand.lead()
+    for sid in (2, 3):
+        hand.join(sid, sid, accepted=11)
+    hand.disk()
+    for sid in (2, 3):
+        hand.packets(sid, ack_epoch(z("3:1"), 11))
+    kept = hand.peer.state.lists
+    assert [one.membership for one in kept] == [old, new]
+    assert without_superseded(kept, [Served(new, 9)]) == kept
+    assert without_superseded(kept, [Served(new, 12)]) == kept[1:]
+
+
 # ---- a number that moves to another machine
 
 
@@ -386,6 +417,13 @@ def test_a_list_is_kept_beside_those_before_it_until_it_is_established() -> None
         "the last is the newest"
     )
     assert established(lists, NEW_LIST, 2) == (Served(NEW_LIST, 2),)
+
+
+def test_later_epochs_of_the_same_lists_are_stored() -> None:
+    """They decide which of the lists is obsolete."""
+    state, later = Hand(1, served=KEPT).peer.state, (Served(OLD_LIST, 11), Served(GROUPED, 12))
+    state.keep(later)
+    assert of(state.out, o.SaveLists) == [o.SaveLists(later)]
 
 
 def test_a_list_that_stays_counts_since_its_first_epoch() -> None:

@@ -713,11 +713,19 @@ def test_a_quorum_is_counted_again_when_a_member_list_is_added():
 
 
 def test_a_newer_configuration_comes_with_the_lists_of_its_leaders():
-    voter, newer, lists = Voting(), members((1, 3), version=7), (Served(members((1, 4)), 1),)
-    voter.election.configured(THREE, members((1, 5), version=9))
+    voter, lists = Voting(), (Served(members((1, 4)), 1),)
+    newer = members((1, 3), version=1 << 32 | 7)  # of the voter's current epoch
+    voter.election.configured(THREE, members((1, 5), version=1 << 32 | 9))
     assert events(voter.hear(2, vote(2), config="group.1=1\n" + newer.text())) == [
         UnusableConfiguration(2, Text())
     ]
     text = text_with(newer, lists)
     assert voter.hear(2, vote(2), config=text) == [NewerConfiguration(text, newer, True, lists)]
     assert voter.election.electorate.voters == {1, 3, 4, 5}
+
+
+def test_a_configuration_of_an_earlier_epoch_leaves_the_own_lists():
+    own, newer = (Served(members((1, 4)), 2),), members((1, 3), version=1 << 32 | 7)
+    text = text_with(newer, [Served(members((1, 5)), 1)])
+    outputs = Voting(lists=own, epoch=2).hear(2, vote(2), config=text)
+    assert outputs == [NewerConfiguration(text, newer, True, own)]

@@ -66,6 +66,20 @@ def test_a_list_keeps_its_first_epoch_while_it_is_the_only_one():
         assert lists.begun(served(*before), OWN, 7) == (*served(*earlier), Served(OWN, epoch))
 
 
+def test_the_last_list_has_been_used_in_the_current_epoch():
+    kept = served(OWN, OTHER, FAR)
+    assert lists.used_until(kept, 9) == (*kept[:2], Served(FAR, 9))
+    assert (lists.used_until(kept, 2), lists.used_until((), 9)) == (kept, ())
+
+
+def test_epochs_distinguish_several_lists_but_not_a_single_one():
+    kept, later = served(OWN, OTHER), Served(OWN, 9)
+    assert lists.are_same(kept, served(OWN, OTHER))
+    assert lists.are_same(kept[:1], [later])
+    assert not lists.are_same(kept, [later, kept[1]])
+    assert not lists.are_same(kept[1:], [later])
+
+
 def test_a_voter_with_a_single_list_proves_older_lists_obsolete():
     kept = (FAR, OTHER, OWN)
     for theirs, epochs in [

@@ -31,6 +31,7 @@ from zkd.zab.identities import StatedIdentities
 from zkd.zab.outputs import ConnectAll, Notify
 from zkd.zab.quorum import Tracker, verifier_of, voters_of
 from zkd.zab.settings import ElectionSettings
+from zkd.zab.zxid import epoch_of
 
 ANSWERS_A_POLL: Final = 3
 """The maximum number of answers to one non-voter per notification timeout."""
@@ -57,7 +58,7 @@ class NewerConfiguration:
     membership: Membership
     restart: bool
     lists: tuple[Served, ...] = ()
-    """The member lists of the sender's recent leaders; empty if they used this configuration."""
+    """The member lists to keep from now on; empty if this configuration is the only one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -440,6 +441,9 @@ class Election:
             lists = lists_in(theirs.config)
         except ValueError as fault:
             return UnusableConfiguration(sid, str(fault))
+        if epoch_of(newer.version) < self._current_epoch:
+            # An edited list can have served since then, because it may keep a lower version.
+            lists = self.electorate.lists
         restart = self.configured(newer, self.electorate.last_seen, lists)
         return NewerConfiguration(theirs.config, newer, restart, lists)
 

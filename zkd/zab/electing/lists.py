@@ -25,10 +25,17 @@ _PROPOSED: Final = "#proposed"
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A member list by which a leader has counted majorities, and the first epoch that used it."""
+    """A member list by which a leader has counted majorities, and an epoch that has used it."""
 
     membership: Membership
     epoch: int
+
+
+def used_until(lists: Sequence[Served], epoch: int) -> tuple[Served, ...]:
+    """The `lists` of a server whose current epoch is `epoch`, with that epoch for the last one. The
+    server may have missed another list in between, which must not supersede this one."""
+    dated = [Served(last.membership, max(last.epoch, epoch)) for last in lists[-1:]]
+    return (*lists[:-1], *dated)
 
 
 def begun(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
@@ -47,6 +54,14 @@ def established(lists: Sequence[Served], membership: Membership, epoch: int) -> 
         if counts_alike(verifier_of(membership), verifier_of(before.membership)):
             epoch = before.epoch
     return (Served(membership, epoch),)
+
+
+def are_same(one: Sequence[Served], other: Sequence[Served]) -> bool:
+    """Whether a server that has stored `other` need not store `one`. The epoch of a single list is
+    not compared, so that an ordinary election writes no lists."""
+    if [kept.membership.text() for kept in one] != [kept.membership.text() for kept in other]:
+        return False
+    return len(one) == 1 or [kept.epoch for kept in one] == [kept.epoch for kept in other]
 
 
 def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> tuple[Served, ...]:

@@ -43,6 +43,7 @@ from zkd.base.jute.quorum import (
 )
 from zkd.config.servers import Membership
 from zkd.zab import identities
+from zkd.zab.electing.lists import used_until
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
@@ -176,7 +177,7 @@ class Leader:
             self.phase = LeaderPhase.ADOPTING
             self._propose_identity()
             self._key_use.choose(founds=self._history_epoch == self.history_end == 0)
-            state.begin_by(state.last_seen, self.epoch, state.lists)
+            state.begin_by(state.last_seen, self.epoch, used_until(state.lists, state.current))
             state.save_epochs(self.epoch, self.epoch)
         else:
             self._settle_identity()
