@@ -318,7 +318,7 @@ def _told(of: object) -> str:
         observers = " ".join(str(line.id) for line in of.observers())
         return f"{zxid_text(of.version)}, voters {voters}, observers {observers or 'none'}"
     if isinstance(of, o.SaveLists):
-        return "; ".join(f"{_told(one.membership)}, since epoch {one.epoch}" for one in of.lists)
+        return "; ".join(f"{_told(one.membership)}, in epoch {one.epoch}" for one in of.lists)
     return "" if of is None else str(of)
 
 

@@ -35,6 +35,9 @@ from zkd.zab.settings import StoredState
 
 LOOKING = ServerState.LOOKING
 OLD, NEW = [1, 2, 3], [1, 2, 3, 4, 5]
+DYNAMIC = replace(
+    SETTINGS, reconfig_enabled=True, election=replace(SETTINGS.election, reconfig_enabled=True)
+)
 
 
 def leaders(group: Group) -> list[int]:
@@ -290,12 +293,31 @@ def test_a_higher_version_ends_no_list_of_a_later_epoch(epoch: int, needed: list
     version of the one that it replaces, so it may have served later under a lower version."""
     own = replace(membership_of(OLD), version=z("7:1"))
     theirs = replace(membership_of(NEW), version=z("9:0"))
-    election = replace(SETTINGS.election, reconfig_enabled=True)
-    settings = replace(SETTINGS, reconfig_enabled=True, election=election)
-    hand = Hand(1, rows("7:1"), accepted=epoch, current=epoch, members=own, settings=settings)
+    hand = Hand(1, rows("7:1"), accepted=epoch, current=epoch, members=own, settings=DYNAMIC)
     hand.feed(i.Notified(2, Notification(LOOKING, 2, z("9:7"), 1, 9, theirs.text())))
     assert hand.peer.state.committed == theirs
     assert [sorted(one.voters) for one in hand.peer.state.verifiers] == needed
+
+
+def test_a_committed_reconfiguration_ends_the_list_before_it_in_a_later_epoch_too() -> None:
+    """Only the leader has seen the commit. The new members begin the next epoch, and crash before
+    it stands. The removed servers never return."""
+    group = Group(members=membership_of(OLD), spares=2, settings=DYNAMIC)
+    group.start()
+    assert group.run(10_000, group.all_serve)
+    group.run(500)
+    leader, version = group.nodes[3], group.nodes[3].disk.committed.version
+    assert group.reconfigure(membership_of([3, 4, 5]))
+    assert group.run(3000, lambda: leader.disk.committed.version > version)
+    group.partition(3)
+    leader.crash()
+    assert group.run(30_000, lambda: lists(group, 4) == lists(group, 5) == [OLD, [3, 4, 5]])
+    assert group.run(1000, lambda: group.nodes[4].disk.current == group.nodes[5].disk.current == 2)
+    for sid in (1, 2, 4, 5):
+        group.nodes[sid].crash()
+    group.heal()
+    group.start(3, 4, 5)
+    assert group.run(60_000, lambda: group.all_serve(3, 4, 5))
 
 
 def test_a_list_that_has_served_again_is_not_superseded_by_the_one_in_between() -> None:

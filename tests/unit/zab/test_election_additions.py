@@ -724,8 +724,18 @@ def test_a_newer_configuration_comes_with_the_lists_of_its_leaders():
     assert voter.election.electorate.voters == {1, 3, 4, 5}
 
 
-def test_a_configuration_of_an_earlier_epoch_leaves_the_own_lists():
-    own, newer = (Served(members((1, 4)), 2),), members((1, 3), version=1 << 32 | 7)
-    text = text_with(newer, [Served(members((1, 5)), 1)])
-    outputs = Voting(lists=own, epoch=2).hear(2, vote(2), config=text)
-    assert outputs == [NewerConfiguration(text, newer, True, own)]
+@pytest.mark.parametrize(
+    ("own", "epoch", "stays"),
+    [
+        ([Served(members((1, 4)), 1)], 2, True),
+        ([Served(members((1, 4)), 1)], 1, False),
+        ([Served(members((1, 4)), 1), Served(members((1, 3)), 2)], 2, False),
+        ([], 2, False),
+    ],
+    ids=["another list since", "no epoch since", "only that configuration since", "no lists"],
+)
+def test_the_own_lists_stay_if_one_has_served_after_the_newer_configuration(own, epoch, stays):
+    newer, theirs = members((1, 3), version=1 << 32 | 7), (Served(members((1, 5)), 1),)
+    text = text_with(newer, theirs)
+    outputs = Voting(lists=own, epoch=epoch).hear(2, vote(2), config=text)
+    assert outputs == [NewerConfiguration(text, newer, True, tuple(own) if stays else theirs)]

@@ -24,7 +24,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, parse_membership
 from zkd.zab.electing.electorate import Electorate
 from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE, Action, Decided, FastLeaderElection
-from zkd.zab.electing.lists import Served, lists_in
+from zkd.zab.electing.lists import Served, lists_in, others, used_until
 from zkd.zab.electing.origins import Origins
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote, awaited_voters, same
 from zkd.zab.identities import StatedIdentities
@@ -441,11 +441,17 @@ class Election:
             lists = lists_in(theirs.config)
         except ValueError as fault:
             return UnusableConfiguration(sid, str(fault))
-        if epoch_of(newer.version) < self._current_epoch:
-            # An edited list can have served since then, because it may keep a lower version.
+        if self._has_another_list_served_after(newer):
             lists = self.electorate.lists
         restart = self.configured(newer, self.electorate.last_seen, lists)
         return NewerConfiguration(theirs.config, newer, restart, lists)
+
+    def _has_another_list_served_after(self, newer: Membership) -> bool:
+        """Whether this server keeps another list from an epoch after that of `newer`. An edited
+        list can be the later one although its version is lower."""
+        own = used_until(self.electorate.lists, self._current_epoch)
+        later = [kept for kept in own if kept.epoch > epoch_of(newer.version)]
+        return bool(others([verifier_of(newer)], later))
 
     def _belongs(self, sid: int, theirs: EnsembleIdentity | None, newer: Membership) -> bool:
         """Whether server `sid`, which states the identity `theirs` and the configuration `newer`,

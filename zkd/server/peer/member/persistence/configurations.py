@@ -28,7 +28,7 @@ class Configurations:
         self.seen: Membership | None = None
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
-        """The member lists of recent leaders, each with the first epoch that used the list."""
+        """The member lists of recent leaders, each with an epoch that has used the list."""
         self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
