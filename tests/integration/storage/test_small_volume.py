@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
+import apsw
 import pytest
 
 from tests.compatibility.contract.record import RELEASES
@@ -29,6 +30,7 @@ from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
+from zkd.storage.database import keep_wal
 from zkd.storage.treefile.reader import open_tree
 
 pytestmark = pytest.mark.needs("root")
@@ -273,6 +275,35 @@ def test_a_volume_that_release_1_1_has_filled_serves_again(
         delete(server.port, 10)
         server.stop()
         assert cli.main(["check", "--data", str(data)]) == 0
+
+
+def leave_wal(path: Path, growth_mb: int) -> None:
+    """Leave a WAL of about 40 MB, whose checkpoint adds `growth_mb` of free pages to the file."""
+    with closing(apsw.Connection(str(path))) as db:
+        keep_wal(db)
+        db.pragma("wal_autocheckpoint", 0)
+        for _ in range(40 // growth_mb):
+            db.execute("CREATE TABLE padding AS SELECT randomblob(?)", (growth_mb * MB,))
+            db.execute("DROP TABLE padding")
+
+
+@pytest.mark.parametrize(("tree_mb", "log_mb"), [(10, 2), (2, 10)])
+def test_the_last_free_space_goes_to_the_checkpoint_that_fits(
+    data: Path, tree_mb: int, log_mb: int
+) -> None:
+    with closing(Server({"dataDir": data, "history.retain": "off"})) as server:
+        server.start()
+        create(server.port, 10, 1000)
+        server.stop()
+        leave_wal(data / "tree-1.db", tree_mb)
+        leave_wal(data / "transactions.db", log_mb)
+        (data / "reserve").unlink()
+        with (data.parent / "filler").open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(data).free - 5 * MB)
+
+        server.start()
+        assert cli.main(["status", f"127.0.0.1:{server.port}", "--wait", "20"]) == 0
+        delete(server.port, 10)
 
 
 @pytest.mark.parametrize("is_running", [True, False])

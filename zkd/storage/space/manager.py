@@ -7,15 +7,17 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from zkd.storage.database import unless_full
+import apsw
+
+from zkd.storage.database import cut_unused_wal, unless_full
 from zkd.storage.files import DiskReserve
 from zkd.storage.space.giving_up import VolumeMemory, decide
 from zkd.storage.space.limits import ROUTINE_S, URGENT_S, HiddenLimit
 from zkd.storage.space.rule import MIB, VolumeUsage, divide
-from zkd.storage.space.shrinking import FREE_BYTES_MIN
+from zkd.storage.space.shrinking import FREE_BYTES_MIN, FreePages
 from zkd.storage.space.survey import Archive, VolumeSurvey, volume_bytes
 from zkd.storage.treefile.writer import TreeWriter
-from zkd.storage.txnlog.keeper import LogKeeper
+from zkd.storage.txnlog.keeper import READERS_MS, LogKeeper
 
 MEASURE_S: Final = 0.2
 HURRIED_S: Final = 0.01
@@ -227,8 +229,18 @@ class SpaceManager:
         for _ in range(3):  # on a full disk, each file makes room for the work on the other
             self.measure(keeper, tree)
             with unless_full(tree.db):
-                tree.settle(shrinks=self.is_ordered)
+                if not tree.is_cutting or _can_checkpoint(tree.db, tree.path, tree.pages):
+                    tree.settle(shrinks=self.is_ordered)
+                elif _can_checkpoint(keeper.log.db, keeper.log.path, keeper.pages):
+                    keeper.cut_wal(READERS_MS)
             with unless_full(keeper.log.db):
                 while keeper.shrink(tree.synced, hurried=True):
                     self.measure(keeper, tree)
         self.measure(keeper, tree)
+
+
+def _can_checkpoint(db: apsw.Connection, path: Path, pages: FreePages) -> bool:
+    """Cut off a WAL's unused end, and return whether the main file has room for the WAL's new
+    pages. A checkpoint that fails keeps the last free bytes, which the other database may need."""
+    cut_unused_wal(db, path)
+    return pages.used + pages.free - path.stat().st_size <= volume_bytes(path.parent)[1]

@@ -303,7 +303,7 @@ class LogKeeper:
         now, log = time.monotonic(), self.log
         if self._cuts_wal and self._job is None and now >= self._cut_at:
             self._cut_at = now + CUT_RETRY_S
-            if self._cut_wal(READERS_MS if hurried else 1):
+            if self.cut_wal(READERS_MS if hurried else 1):
                 return True
         if now < self._retry_at:
             return False
@@ -339,7 +339,7 @@ class LogKeeper:
         self._find_excess()
         return True
 
-    def _cut_wal(self, wait_ms: int) -> bool:
+    def cut_wal(self, wait_ms: int) -> bool:
         """Empty the WAL's file, which also cuts the main file. Returns whether it succeeded."""
         self._lacks_space = False
         try:
