@@ -33,6 +33,10 @@ AFTER_A_DEATH_OF = {"peer.between-begins": "storage"}
 """Points that are passed only when another process comes back while the rest is there."""
 ONCE_IN_A_LIFE = ("log.incarnation", "peer.before-incarnation", "recovery.replayed")
 """Points that a process passes only at its start."""
+DEATHS = 3
+"""Enough for a process to die again while it recovers from its first death."""
+WINDOW_S = 8.0
+"""Ends the wait at a point that is passed rarely, or only once."""
 CAUSE_S = 0.7
 SETTINGS = {
     "flush.interval": "20",
@@ -60,17 +64,21 @@ class PointOutcome:
     deaths: int
 
 
-async def _deaths(server: Server, wanted: int, seconds: float, cause: str = "") -> int:
-    """Wait until processes were replaced so often, or for so long; how often they were. `cause` is
-    killed time and again, and not counted."""
+async def _deaths(server: Server, cause: str, first_s: float) -> int:
+    """Wait until processes have been replaced DEATHS times, and return how often they were. The
+    first death may take `first_s`, and the others WINDOW_S. `cause` is killed repeatedly, and not
+    counted."""
     deaths = 0
     seen = server.pids()
-    end = time.monotonic() + seconds
+    end = time.monotonic() + first_s
     kill_at = time.monotonic() + CAUSE_S
-    while deaths < wanted and time.monotonic() < end and server.running:
+    while deaths < DEATHS and time.monotonic() < end and server.running:
         await asyncio.sleep(0.005)  # between two looks, not instead of one
         now = server.pids()
-        deaths += sum(seen.get(name, pid) != pid for name, pid in now.items() if name != cause)
+        died = sum(seen.get(name, pid) != pid for name, pid in now.items() if name != cause)
+        if died and not deaths:
+            end = time.monotonic() + WINDOW_S
+        deaths += died
         seen |= now
         if cause in now and time.monotonic() >= kill_at:
             kill_at = time.monotonic() + CAUSE_S
@@ -80,9 +88,9 @@ async def _deaths(server: Server, wanted: int, seconds: float, cause: str = "") 
 
 
 async def kill_at(
-    server: Server, point: str, hit: int, *, seed: int, deaths: int = 3, seconds: float = 8.0
+    server: Server, point: str, hit: int, *, seed: int, first_s: float = WINDOW_S
 ) -> PointOutcome:
-    """Let processes die at the `hit`-th pass of a point, `deaths` times or for `seconds`."""
+    """Let processes die at the `hit`-th pass of a point. The first death may take `first_s`."""
     history = History()
     outcome = Outcome(seed, history)
     bounds = Bounds()
@@ -98,7 +106,7 @@ async def kill_at(
         text = f"kill at {point}, hit {hit}"
         history.marks.append(Mark(Note.FAULT, history.tick(), time.monotonic(), text=text))
         server.spawn({"ZKD_FAILPOINTS": f"{point}=kill:{hit}"})
-        died = await _deaths(server, deaths, seconds, AFTER_A_DEATH_OF.get(point, ""))
+        died = await _deaths(server, AFTER_A_DEATH_OF.get(point, ""), first_s)
         server.kill()
         server.spawn()
         await server.ready()

@@ -116,6 +116,6 @@ def test_death_at_a_fail_point(point: str) -> None:
     """Processes die in this window, under load, until the server is started afresh."""
     hit = 1 if point in points.ONCE_IN_A_LIFE else 2
     with closing(Server(points.SETTINGS)) as server:
-        found = asyncio.run(points.kill_at(server, point, hit, seed=SEED))
+        found = asyncio.run(points.kill_at(server, point, hit, seed=SEED, first_s=60))
     assert_kept(found.outcome, 1)
     assert found.deaths > 0
