@@ -447,8 +447,8 @@ class Election:
         return NewerConfiguration(theirs.config, newer, restart, lists)
 
     def _has_another_list_served_after(self, newer: Membership) -> bool:
-        """Whether this server keeps another list from an epoch after that of `newer`. An edited
-        list can be the later one although its version is lower."""
+        """Whether this server keeps another list whose epoch is later than the epoch of `newer`.
+        An edited list can be the later one although its version is lower."""
         own = used_until(self.electorate.lists, self._current_epoch)
         later = [kept for kept in own if kept.epoch > epoch_of(newer.version)]
         return bool(others([verifier_of(newer)], later))

@@ -32,8 +32,8 @@ class Served:
 
 
 def used_until(lists: Sequence[Served], epoch: int) -> tuple[Served, ...]:
-    """The `lists` of a server whose current epoch is `epoch`, with that epoch for the last one. The
-    server may have missed another list in between, which must not supersede this one."""
+    """Return `lists`, with the epoch of the last list raised to `epoch`, the server's current
+    epoch. The server may have missed another list in between, which must not supersede this one."""
     dated = [Served(last.membership, max(last.epoch, epoch)) for last in lists[-1:]]
     return (*lists[:-1], *dated)
 
