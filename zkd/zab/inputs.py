@@ -32,6 +32,8 @@ class Tick:
     """The CPU time that the driver has used since the previous `Tick`."""
     holds: bool = False
     """The driver holds writes back, because this server's other processes are behind."""
+    throttled: bool = False
+    """This server has used up a CPU quota since the previous `Tick`."""
 
 
 # ---- the network

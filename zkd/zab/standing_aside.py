@@ -13,7 +13,8 @@ none of this, because a server may leave its role at any time. See docs/developm
 from __future__ import annotations
 
 import itertools
-from typing import Final
+from collections import deque
+from typing import Final, NamedTuple
 
 from zkd.base.jute.election import ASK, BACK, OUT, RESULT, TRIP_BYTES, Doubt, Trip
 from zkd.zab.health import LATE_MS, is_late
@@ -31,6 +32,9 @@ ASIDE_MS: Final = 600_000
 large packets, then stops the writes for seconds in ten minutes, even under `leader.preferred`."""
 ASK_EVERY_MS: Final = 1000
 """The least time between two comparisons, which keeps their traffic small if all links are slow."""
+QUESTIONS: Final = 10
+"""The answers to this many of the last questions count, because a slow link can delay an answer
+beyond the next question. A link that takes even longer exceeds the default syncLimit."""
 REFUSALS: Final = 2
 """A server stands again after it could not join this many leaders, which may need its log. The
 first refusal is normal: a leader that is not established yet refuses a follower that is ahead."""
@@ -39,6 +43,15 @@ TRANSFER_MS: Final = 250
 the margin, a second is excused."""
 DOUBLINGS: Final = 4
 """How often the patience for followers to connect doubles at most. It then exceeds initLimit."""
+
+
+class _Question(NamedTuple):
+    """This leader's state when it asked its followers for a trip."""
+
+    asked_ms: int
+    wait_ms: int
+    batches: int
+    """The uncommitted bytes, in trips."""
 
 
 class StandingAside:
@@ -56,11 +69,9 @@ class StandingAside:
         """How many leaders in a row this server could not join, since its last role as leader."""
         self._dials: dict[int, int] = {}
         """How often each voter has called this leader while it was not connected."""
-        self._asked_ms: int | None = None
+        self._asked: deque[_Question] = deque(maxlen=QUESTIONS)
         self._wait_ms = 0
-        """This leader's figure when it asked."""
-        self._batches = 1
-        """This leader's uncommitted bytes when it asked, in trips."""
+        """The figure with which this server has last stood aside."""
         self._quick: dict[int, set[int]] = {}
         """For each follower, the followers that it has reached much faster than the leader does."""
 
@@ -93,7 +104,8 @@ class StandingAside:
         if not served:
             self._unserved += 1
             self._refusals = 0 if isinstance(role, Leader) else self._refusals + 1
-        self._dials, self._asked_ms = {}, None
+        self._dials = {}
+        self._asked.clear()
         if isinstance(role, Leader) and (deposed or not served):
             self._has_failed = state.committed_verifier.voters != {state.sid}
 
@@ -120,7 +132,7 @@ class StandingAside:
         state, waits = self._state, self._waits
         if role.phase is not LeaderPhase.BROADCAST or role.is_handing_over():
             return
-        if self._asked_ms is not None and state.now_ms - self._asked_ms < ASK_EVERY_MS:
+        if self._asked and state.now_ms - self._asked[-1].asked_ms < ASK_EVERY_MS:
             return
         wait_ms = waits.leader_ms(role)
         if waits.write.present_ms <= LATE_MS or not is_late(wait_ms, self._excused_ms(role)):
@@ -130,17 +142,19 @@ class StandingAside:
         voters = sorted(state.committed_verifier.voters.intersection(able))
         if not self._is_quorum(set(voters)):
             return
-        self._asked_ms, self._wait_ms = state.now_ms, wait_ms
         self._quick = {sid: {sid} for sid in voters}
-        self._batches = 1 + role.broadcast.uncommitted_bytes() // TRIP_BYTES
+        batches = 1 + role.broadcast.uncommitted_bytes() // TRIP_BYTES
+        self._asked.append(_Question(state.now_ms, wait_ms, batches))
         for sid, other in itertools.combinations(voters, 2):
             state.out.append(SendTrip(sid, Trip(ASK, other, state.now_ms)))
 
     def _excused_ms(self, role: Leader) -> int:
-        """The wait that comes with the role, as far as it is known: a predecessor has had it, or
-        this leader shares its link with a transfer that a successor would have to repeat."""
+        """The wait that comes with the role, as far as it is known: a predecessor has had it, the
+        role's work uses up a CPU quota, or this leader shares its link with a transfer that a
+        successor would have to repeat."""
         transfers = any(handler.sync is not None for handler in role.handlers.values())
-        return max(predecessors_ms(role), TRANSFER_MS if transfers else 0)
+        quota_ms = self._waits.quota.figure_ms
+        return max(predecessors_ms(role), quota_ms, TRANSFER_MS if transfers else 0)
 
     def _is_quorum(self, sids: set[int]) -> bool:
         return all(verifier.contains_quorum(sids) for verifier in self._state.verifiers)
@@ -149,12 +163,14 @@ class StandingAside:
         """Handle a voter's message. Returns the followers that should lead in this server's place;
         none unless the message shows that this leader is late."""
         state = self._state
+        question = next((one for one in self._asked if one.asked_ms == trip.asked_ms), None)
         if isinstance(role, Learner) and trip.kind != RESULT:
             self._pass_on(sid, trip, role.leader)
-        elif isinstance(role, Leader) and trip.kind == RESULT and trip.asked_ms == self._asked_ms:
-            others_ms = trip.time_ms * self._batches + trip.own_ms
-            if self._count(sid, trip.sid, others_ms):
-                self._until_ms, self._asked_ms = state.now_ms + ASIDE_MS, None
+        elif isinstance(role, Leader) and trip.kind == RESULT and question is not None:
+            others_ms = trip.time_ms * question.batches + trip.own_ms
+            if is_late(question.wait_ms, others_ms) and self._count(sid, trip.sid):
+                self._until_ms, self._wait_ms = state.now_ms + ASIDE_MS, question.wait_ms
+                self._asked.clear()
                 state.out.append(StoodAside(self._wait_ms, others_ms))
                 quick = self._quick
                 return frozenset([one for one in quick if self._is_quorum(quick[one])])
@@ -173,10 +189,10 @@ class StandingAside:
             result = Trip(RESULT, sid, trip.asked_ms, state.now_ms - trip.time_ms, own_ms)
             state.out.append(SendTrip(leader, result))
 
-    def _count(self, sid: int, other: int, others_ms: int) -> bool:
-        """Record what two followers achieve. True if one of them now has a quick quorum."""
+    def _count(self, sid: int, other: int) -> bool:
+        """Record that two followers are quick. True if one of them now has a quick quorum."""
         quick = self._quick
-        if sid not in quick or other not in quick or not is_late(self._wait_ms, others_ms):
+        if sid not in quick or other not in quick:
             return False
         quick[sid].add(other)
         quick[other].add(sid)

@@ -24,6 +24,10 @@ SAMPLE_MS: Final = 100
 WORK_SHARE: Final = 8
 """A process that has computed for one part in this many of the time is loaded, not sick. One that
 waits for a bad link uses a few percent, and one that shares two cores with ten others a sixth."""
+QUOTA_MS: Final = 200
+"""The wait that a CPU quota explains. The kernel stops a server for the rest of a period of 100 ms,
+and a round trip can meet two such stops. The server's timer does not show these stops, because it
+falls into step with the periods."""
 DISCONNECT_MS: Final = 400
 """A shorter wait does not make a learner send its clients away, because a disconnect costs them
 more. It is about what a packet takes that is lost twice."""
@@ -47,6 +51,8 @@ class Waits:
         """How long this process has not come to its timer."""
         self._held = Wait(self.patience_ms)
         """How long this server has held writes back, because its other processes are behind."""
+        self.quota = Wait(self.patience_ms)
+        """QUOTA_MS while a CPU quota stops this server. Members usually have equal quotas."""
         self.write = Wait(self.patience_ms)
         """How long a write through this server waits for the leader and a quorum."""
         self.links: dict[int, Wait] = {}
@@ -59,6 +65,7 @@ class Waits:
         self._late_for_ms = 0
         self._sampled_ms: int | None = None
         self._worked_ms = 0
+        self._was_throttled = False
         self._timed_zxid: int | None = None
         """The last transaction that the disk had been given when the timing began; None if idle."""
         self._disk_ms = 0
@@ -72,7 +79,7 @@ class Waits:
         """What this server adds to a write, with a pause that no sample has shown yet."""
         state = self._state
         paused_ms = state.now_ms - (self._sampled_ms or state.now_ms) - self._interval_ms
-        waits = (self.disk, self.cpu, self._held)
+        waits = (self.disk, self.cpu, self._held, self.quota)
         return max(paused_ms, *[max(wait.figure_ms, wait.present_ms) for wait in waits])
 
     @property
@@ -86,13 +93,15 @@ class Waits:
         this server has recently stood aside as the leader, or 0."""
         now_ms = self._state.now_ms
         self._worked_ms += tick.worked_ms
+        self._was_throttled |= tick.throttled
         if self._sampled_ms is None:
             self._sampled_ms = now_ms
         span_ms = now_ms - self._sampled_ms
         if span_ms < SAMPLE_MS:
             return False
         is_loaded = self._worked_ms * WORK_SHARE >= span_ms
-        self._sampled_ms, self._worked_ms = now_ms, 0
+        self.quota.sample(QUOTA_MS if self._was_throttled else 0, span_ms, now_ms)
+        self._sampled_ms, self._worked_ms, self._was_throttled = now_ms, 0, False
         self.cpu.sample(max(0, span_ms - self._interval_ms), span_ms, now_ms)
         self.disk.sample(self._disk_ms, span_ms, now_ms)
         self._held.sample(self._held.present_ms + span_ms if tick.holds else 0, span_ms, now_ms)
@@ -199,10 +208,11 @@ class Waits:
         """Send the clients away when late samples add up to `keep_clients_ms`. Admit clients again
         when the figure is no longer late."""
         write, keep_ms = self.write, self.keep_clients_ms
-        if keep_ms is None or others_ms == NO_QUORUM or not is_late(write.figure_ms, others_ms):
+        excused_ms = max(others_ms, self.quota.figure_ms)
+        if keep_ms is None or others_ms == NO_QUORUM or not is_late(write.figure_ms, excused_ms):
             self._late_for_ms = 0
             self._set_late(False, others_ms)
-        elif is_late(write.present_ms, others_ms):
+        elif is_late(write.present_ms, excused_ms):
             # One long pause proves little, because the leader's figure is from before it.
             step_ms = min(span_ms, self.patience_ms) if self._late_for_ms else self.patience_ms
             self._late_for_ms += step_ms

@@ -870,6 +870,14 @@ def test_a_late_leader_hands_over_only_if_its_followers_are_much_faster():
     assert candidates(server.wait(200)) == {NOBODY}
 
 
+def test_only_the_answer_to_a_question_of_this_leader_counts():
+    server = with_heartbeats()
+    first, *_, last = [one.trip.asked_ms for one in of(beating(server, 20), o.SendTrip)]
+    for asked_ms, counts in (first - 1, False), (last + 1, False), (first, True):
+        outputs = server.step(i.TripArrived(2, Trip(RESULT, 3, asked_ms, 1)))
+        assert bool(of(outputs, o.StoodAside)) is counts
+
+
 def test_a_late_leader_that_cannot_hand_over_announces_the_end_of_its_epoch():
     server, over = with_heartbeats(), Doubt(OVER, 1, 2, 0)
     compare(server)

@@ -55,6 +55,12 @@ def pause_ever_longer(group, sid, pause_ms=300):
     group.after(pause_ms + 100, lambda: pause_ever_longer(group, sid, later_ms))
 
 
+def use_up_quota(group, sid, times=EVER):
+    if times:
+        group.nodes[sid].feed(i.Tick(throttled=True))
+        group.after(100, lambda: use_up_quota(group, sid, times - 1))
+
+
 def block_quorum_port(group, sid):
     group.network.dropping.add(sid)
     for conn in group.nodes[sid].conns.values():
@@ -248,6 +254,37 @@ def test_a_leader_that_computes_is_loaded_and_not_sick():
     assert roles(group) == before
 
 
+@pytest.mark.parametrize("lag_ms", [600, 900, 2000])
+def test_a_leader_is_replaced_although_each_answer_comes_after_its_next_question(lag_ms):
+    group = healthy()
+    for grown_ms in range(100, lag_ms + 1, 100):  # a queue that grows lets no heartbeat time out
+        group.network.lag_ms |= dict.fromkeys(links_of(group, 3), grown_ms)
+        write_for(group, 100)
+    write_for(group, 10_000)
+    assert group.leader().sid != 3
+
+
+@pytest.mark.parametrize("throttled", [(1, 2, 3), (3,), (1, 2)])
+@pytest.mark.parametrize(("lag_ms", "stays"), [(200, True), (600, False)])
+def test_a_cpu_quota_excuses_a_leader_s_short_waits_only(throttled, lag_ms, stays):
+    group = healthy()
+    for sid in throttled:
+        use_up_quota(group, sid)
+    group.network.lag_ms |= dict.fromkeys(links_of(group, 3), lag_ms)
+    write_for(group, 10_000)
+    assert (group.leader().sid == 3) is stays
+
+
+def test_a_cpu_quota_excuses_nothing_when_it_suffices_again():
+    group = healthy()
+    use_up_quota(group, 3, times=50)
+    group.network.lag_ms |= dict.fromkeys(links_of(group, 3), 200)
+    write_for(group, 5000)
+    assert group.leader().sid == 3
+    write_for(group, 6000)
+    assert group.leader().sid != 3
+
+
 @pytest.mark.parametrize("measuring", [(3,), (1, 3)])
 def test_a_leader_stays_if_too_few_followers_can_say_what_they_achieve(measuring):
     group = started(measuring=measuring)
@@ -315,6 +352,15 @@ def test_a_follower_admits_clients_when_it_keeps_up_again():
     group.network.lag_ms.clear()
     write_for(group, 5000)
     assert not is_late(group, 1)
+
+
+@pytest.mark.parametrize(("lag_ms", "is_sent_away"), [(300, False), (600, True)])
+def test_a_cpu_quota_excuses_a_follower_s_short_waits_only(lag_ms, is_sent_away):
+    group = healthy()
+    use_up_quota(group, 1)
+    group.network.lag_ms |= dict.fromkeys(links_of(group, 1), lag_ms)
+    write_for(group, 15_000, at=2)
+    assert is_late(group, 1) is is_sent_away
 
 
 def test_a_burst_on_a_narrow_link_disconnects_nobody():

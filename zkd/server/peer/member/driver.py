@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from time import monotonic, thread_time
 from typing import Any, Final
 
+from zkd.server.peer.member.health.quota import CpuQuota
 from zkd.zab import inputs as i
 from zkd.zab.leading.leader import Leader
 from zkd.zab.peer import QuorumPeer
@@ -57,6 +58,7 @@ class Driver:
         """Called after each tick of the Zab core, for work that can share its wake-up."""
         self._worked_ms = 0
         """This thread's CPU time at the last tick."""
+        self._quota = CpuQuota()
         self._timer: asyncio.TimerHandle | None = None
         self._due = 0.0
 
@@ -156,5 +158,6 @@ class Driver:
             self._timer = self._loop.call_later(0.001, lambda: self._tick(read=True))
             return
         before_ms, self._worked_ms = self._worked_ms, int(thread_time() * 1000)
-        self.feed(i.Tick(self._delivered(), self._worked_ms - before_ms, self._holds()))
+        worked_ms, throttled = self._worked_ms - before_ms, self._quota.has_throttled()
+        self.feed(i.Tick(self._delivered(), worked_ms, self._holds(), throttled))
         self.on_tick()
