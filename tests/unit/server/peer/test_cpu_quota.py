@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkd.server.peer.member.health.quota import CpuQuota
+from zkd.server.peer.member.cpu_quota import CpuQuota
 
 GROUPS = {
     "v1": ("3:cpu,cpuacct:/slice/zkd", "cgroup cgroup rw,cpu,cpuacct", "cpu.cfs_quota_us", "25000"),

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from time import monotonic, thread_time
 from typing import Any, Final
 
-from zkd.server.peer.member.health.quota import CpuQuota
+from zkd.server.peer.member.cpu_quota import CpuQuota
 from zkd.zab import inputs as i
 from zkd.zab.leading.leader import Leader
 from zkd.zab.peer import QuorumPeer
